@@ -235,6 +235,67 @@ func (lk *Locker) init(b backend.Backend, clustered bool, opts *options) {
 	}
 }
 
+// A Finding is a risk that [Locker.Check] found.
+type Finding struct {
+	// Server is the server's address. It is empty if a single client does not
+	// reveal it, and "server N" for such a client in a quorum.
+	Server string
+
+	// Code identifies the risk. More codes may be added.
+	//
+	//	eviction     the maxmemory-policy can evict held locks
+	//	polling      pushes do not work, so waiters poll and have no order
+	//	permission   a command that only some features need is refused
+	//	replica      the server accepts writes but is not the only primary
+	//	latency      a round trip takes over half of a quorum's node timeout
+	//	unavailable  a server of a quorum cannot grant locks
+	//	unknown      INFO is refused or omits the eviction policy
+	Code string
+
+	// Message describes the risk and what to change.
+	Message string
+}
+
+// Check tests whether the deployment is fit for locks. On every primary that
+// can hold the Locker's keys, it acquires, extends and releases a scratch lock,
+// tries each command that the scripts use, sends itself a push and reads INFO.
+//
+// An error means that exclusive locks do not work on some primary, or on too
+// many servers of a quorum, and names the cause. Findings are risks, and may
+// accompany an error. A sound deployment has none. Check cannot detect every
+// form of multi-primary replication, or a proxy that moves keys.
+//
+// Check takes about 20 round trips and returns within 50 ms of the end of ctx.
+// It emits no events and deletes its keys. If it is interrupted, they expire
+// within 11 seconds, plus twice the [WithReplicas] timeout.
+func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
+	found, err := lk.deployment.Check(ctx)
+	var findings []Finding
+	for _, f := range found {
+		findings = append(findings, Finding(f))
+	}
+	if err != nil {
+		return findings, &Error{Op: opCheck, Key: lk.opts.prefix, Err: err}
+	}
+	return findings, nil
+}
+
+// Drain waits until the releases and withdrawals that are running in the
+// background have finished. If ctx ends first, it returns an error that matches
+// ctx.Err(). Drain closes nothing and releases no held lock.
+//
+// Call it during shutdown, after the last lock call has returned and before
+// closing the client. A canceled call returns within 50 ms, which may be too
+// soon for a distant or slow Redis, and a quorum release returns before the
+// slowest server has replied. Give ctx a timeout: cleanup on an unreachable
+// server can be retried for minutes, or for the lock's TTL if that is longer.
+func (lk *Locker) Drain(ctx context.Context) error {
+	if lk.pending.Drain(ctx) != nil {
+		return &Error{Op: opDrain, Key: lk.opts.prefix, Err: transport.ContextError(ctx)}
+	}
+	return nil
+}
+
 // MaxName is the maximum length of a lock name in bytes, without the prefix.
 // A longer name returns [ErrInvalidName].
 const MaxName = 1 << 20
@@ -283,20 +344,4 @@ func (lk *Locker) noteHeld(l *Lock) {
 	}
 	lk.queues.Held(l.spec.Keys.Lock, l.spec.Token.Text)
 	l.recheck()
-}
-
-// Drain waits until the releases and withdrawals that are running in the
-// background have finished. If ctx ends first, it returns an error that matches
-// ctx.Err(). Drain closes nothing and releases no held lock.
-//
-// Call it during shutdown, after the last lock call has returned and before
-// closing the client. A canceled call returns within 50 ms, which may be too
-// soon for a distant or slow Redis, and a quorum release returns before the
-// slowest server has replied. Give ctx a timeout: cleanup on an unreachable
-// server can be retried for minutes, or for the lock's TTL if that is longer.
-func (lk *Locker) Drain(ctx context.Context) error {
-	if lk.pending.Drain(ctx) != nil {
-		return &Error{Op: opDrain, Key: lk.opts.prefix, Err: transport.ContextError(ctx)}
-	}
-	return nil
 }

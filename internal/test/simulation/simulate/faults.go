@@ -34,8 +34,8 @@ var faults = []fault{
 		{"lua/extend.lua", "redis.call('PTTL', KEYS[1]) < tonumber(ttl)", "true"},
 	}},
 	{"a shorter lease counts only from the reply to Extend", "flaky,single", []patch{
-		{"extend.go", "l.term.Shorten(ttl)", "false"},
-		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
+		{"lock.go", "l.term.Shorten(ttl)", "false"},
+		{"lock.go", "l.term.MayBeCutTo(ttl)", ""},
 	}},
 	{"a batch that a cluster client resends keeps its first error", "reshard", []patch{
 		{"internal/transport/once.go", "!cmd.writes.explains(err)", "false"},
@@ -76,7 +76,7 @@ var faults = []fault{
 		{"watchdog.go", "left/4", "left+time.Hour"},
 	}},
 	{"Revoke frees the name while the function still runs", "operator,single", []patch{
-		{"revocation.go", "lk.handles.Pinned(token)", "false"},
+		{"inspect.go", "lk.handles.Pinned(token)", "false"},
 	}},
 	{"one dropped reply costs the first waiter its place", "order", []patch{
 		{"internal/waitq/failure.go", "callerSpecific && w.unbatched", "callerSpecific\nq.failures.healthy = w.next"},

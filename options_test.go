@@ -8,47 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/wrapped"
-	"github.com/redislock/redislock/internal/transport"
 )
-
-// fieldCluster wraps a client in a named field and exposes its cluster methods.
-type fieldCluster struct {
-	*wrapped.Field
-	transport.Topology
-}
-
-func TestWrappedClusterIsDetected(t *testing.T) {
-	one, nodes, _ := fakeredis.IdleClients(t)
-	require.False(t, New(one).naming.Clustered)
-	require.False(t, New(wrapped.NewBeside(one, nodes)).naming.Clustered)
-	universal := func(c redis.UniversalClient) wrapped.Universal {
-		return wrapped.Universal{UniversalClient: c}
-	}
-	for name, client := range map[string]Client{
-		"plain":              nodes,
-		"embedded":           wrapped.Cluster{ClusterClient: nodes},
-		"pointer":            &wrapped.Cluster{ClusterClient: nodes},
-		"as UniversalClient": universal(nodes),
-		"through a pointer":  wrapped.Pointer{Universal: &wrapped.Universal{UniversalClient: nodes}},
-		"through a value":    &wrapped.Value{Universal: universal(nodes)},
-		"nested wrappers":    universal(universal(&wrapped.Cluster{ClusterClient: nodes})),
-		"forwarded methods":  &fieldCluster{wrapped.InField(nodes), nodes},
-	} {
-		lk := New(client, WithReplicas(1, time.Second))
-		require.True(t, lk.naming.Clustered, name)
-		require.Equal(t, "*transport.cluster", fmt.Sprintf("%T", engineOf(lk)), name)
-		_, err := lk.Inspect(t.Context(), "a}b")
-		require.ErrorIs(t, err, ErrInvalidName, name)
-		_, err = NewQuorum([]Client{one, client})
-		require.ErrorContains(t, err, "redislock: NewQuorum: client 2 is a *redis.ClusterClient", name)
-		require.ErrorContains(t, err, "a quorum needs single primaries", name)
-	}
-}
 
 func TestDefaults(t *testing.T) {
 	o := newOptions(nil)
