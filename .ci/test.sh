@@ -38,7 +38,7 @@ packages_matching() {
 # server_packages lists the suites that run in real time, which are recognized
 # by the parallelism that their TestMain sets.
 server_packages() {
-	packages_matching 'RunSideBySide\('
+	packages_matching 'SetDefaultParallelism\('
 }
 
 # unit_packages lists the suites that tolerate a busy machine.

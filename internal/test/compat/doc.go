@@ -1,8 +1,8 @@
 // Package compat tests the library against earlier releases of itself and
-// against servers that only speak the Redis protocol.
+// against other servers that implement the Redis protocol.
 //
 // The mixed-fleet tests build the worker command from the working tree and from
 // a release, and run both against the same servers. They need redis-server, tar
-// and the Git history. The Kvrocks test needs kvrocks in PATH, or its path in
+// and the Git history. The Kvrocks tests need kvrocks in PATH, or its path in
 // REDISLOCK_KVROCKS.
 package compat

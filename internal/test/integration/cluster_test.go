@@ -448,10 +448,12 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 func TestServerClusterSlotMovesAtOnce(t *testing.T) {
 	t.Parallel()
 	c := newClusterRig(t)
-	if !c.MoveSlotAtOnce(t, "probe", c.otherPrimaries(t, "probe")[0]) {
+	if !c.MoveSlotAtomically(t, "probe", c.otherPrimaries(t, "probe")[0]) {
 		t.Skip("atomic slot migration requires Redis 8.4 or Valkey 9.0")
 	}
-	move := func(t testing.TB, key string) { require.True(t, c.MoveSlotAtOnce(t, key, c.otherPrimaries(t, key)[0])) }
+	move := func(t testing.TB, key string) {
+		require.True(t, c.MoveSlotAtomically(t, key, c.otherPrimaries(t, key)[0]))
+	}
 	t.Run("with waiters", func(t *testing.T) { c.moveWhileWaitedFor(t, move) })
 	t.Run("under load", func(t *testing.T) { c.moveUnderLoad(t, move) })
 }

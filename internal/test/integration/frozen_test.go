@@ -100,7 +100,7 @@ func TestServerFrozenWaitersDelayQueueByOneLease(t *testing.T) {
 					require.NoError(t, err)
 					served := time.Now()
 					t.Logf("served %s after the release", served.Sub(released))
-					assert.GreaterOrEqual(t, redisserver.Expired(released, served), ttl-tick)
+					assert.GreaterOrEqual(t, redisserver.ServerElapsed(released, served), ttl-tick)
 					assert.LessOrEqual(t, redisserver.Between(released, served), ttl+wakeUp)
 					require.NoError(t, lock.Release(ctx))
 					released = time.Now()
@@ -151,7 +151,7 @@ func TestServerFrozenWaitersBehindMinHold(t *testing.T) {
 			for _, wait := range []func(testing.TB) (*redislock.Lock, error){first, second} {
 				lock, err := wait(t)
 				require.NoError(t, err)
-				assert.GreaterOrEqual(t, redisserver.Expired(requested, time.Now()), minHold-tick)
+				assert.GreaterOrEqual(t, redisserver.ServerElapsed(requested, time.Now()), minHold-tick)
 				assert.LessOrEqual(t, redisserver.Since(granted), minHold+2*wakeUp)
 				require.NoError(t, lock.Release(ctx))
 			}

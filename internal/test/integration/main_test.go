@@ -10,7 +10,7 @@ import (
 
 // TestMain fails the package if a goroutine outlives the tests.
 func TestMain(m *testing.M) {
-	redisserver.RunSideBySide(12)
-	redisserver.WatchMachine()
+	redisserver.SetDefaultParallelism(12)
+	redisserver.WatchStalls()
 	goleak.VerifyTestMain(m, goleak.IgnoreCurrent())
 }

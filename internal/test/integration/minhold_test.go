@@ -55,7 +55,7 @@ func TestServerMinHold(t *testing.T) {
 		for range 2 {
 			got := <-entries
 			require.Greater(t, got.fence, lock.Fence())
-			require.GreaterOrEqual(t, redisserver.Expired(requested, got.at), minHold-tick, "acquired during the minimum hold")
+			require.GreaterOrEqual(t, redisserver.ServerElapsed(requested, got.at), minHold-tick, "acquired during the minimum hold")
 			require.Less(t, got.at.Sub(granted), minHold+soon, "acquired long after the minimum hold")
 		}
 
@@ -98,7 +98,7 @@ func TestServerMinHoldOutlivesClient(t *testing.T) {
 	defer cancel()
 	next, err := redislock.New(r.server.Client(t, func(*redis.Options) {})).Acquire(ctx, "a", time.Minute)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, redisserver.Expired(granted, time.Now()), 1900*time.Millisecond)
+	require.GreaterOrEqual(t, redisserver.ServerElapsed(granted, time.Now()), 1900*time.Millisecond)
 	require.Greater(t, next.Fence(), lock.Fence())
 }
 

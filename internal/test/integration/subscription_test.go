@@ -36,7 +36,7 @@ func TestServerResubscribesAfterDemotion(t *testing.T) {
 	now := promoted.Client(t)
 	require.True(t, eventually(soon, func() bool { return now.ZCard(ctx, queueOf("a")).Val() == 1 }), "the ticket was not replicated")
 	promoted.Do(t, "replicaof", "no", "one")
-	r.relay.Lead(promoted.Addr())
+	r.relay.Reroute(promoted.Addr())
 	switched := time.Now()
 	_, port, err := net.SplitHostPort(promoted.Addr())
 	require.NoError(t, err)

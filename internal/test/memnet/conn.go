@@ -23,7 +23,7 @@ const (
 	CutReply         // the request arrives; the connection closes before the reply
 	CutRequest       // the connection is closed, and the request does not arrive
 	LateRequest      // the request arrives when Until is closed, even if the client disconnects
-	LateReply        // the request arrives at once, and replies when Until is closed
+	LateReply        // the request arrives; replies are delayed until Until is closed
 )
 
 // A Conn is one end of a connection. It is safe for concurrent use, except that

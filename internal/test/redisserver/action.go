@@ -29,8 +29,8 @@ const (
 	HoldReply
 )
 
-// ReplyWith discards the request and replies with raw RESP, such as "-LOADING
-// Redis is loading\r\n". The reply keeps its position in a pipeline.
+// ReplyWith discards the request and replies with raw RESP, such as
+// "-ERR no\r\n". The reply keeps its position in a pipeline.
 func ReplyWith(raw string) Action { return canned(raw) }
 
 type builtinAction int
@@ -49,8 +49,8 @@ type plan struct {
 // never is never closed.
 var never = make(chan struct{})
 
-func (v builtinAction) plan(released <-chan struct{}) plan {
-	switch v {
+func (a builtinAction) plan(released <-chan struct{}) plan {
+	switch a {
 	case SwallowReply:
 		return plan{reply: packet{hold: never}}
 	case SwallowRequest:
@@ -72,6 +72,6 @@ func (c canned) plan(<-chan struct{}) plan {
 
 // affectsReply reports whether the fault takes effect only when the server
 // replies.
-func (f plan) affectsReply() bool {
-	return !f.local && (f.reply.hold != nil || f.reply.last)
+func (p plan) affectsReply() bool {
+	return !p.local && (p.reply.hold != nil || p.reply.last)
 }

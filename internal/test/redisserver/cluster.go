@@ -46,10 +46,10 @@ type Cluster struct {
 //
 // By default a failed primary is replaced in about 3 s, during which the other
 // slots remain available.
-func StartCluster(t testing.TB, primaries, replicasOfEach int, opts ...Option) *Cluster {
+func StartCluster(t testing.TB, primaries, replicasPerPrimary int, opts ...Option) *Cluster {
 	t.Helper()
 	opts = append([]Option{replication, clusterNode}, opts...)
-	c := &Cluster{nodes: StartMany(t, primaries*(1+replicasOfEach), opts...)}
+	c := &Cluster{nodes: StartMany(t, primaries*(1+replicasPerPrimary), opts...)}
 	c.assignSlots(t, primaries)
 	c.meet(t)
 	for i, s := range c.nodes[primaries:] {
@@ -176,13 +176,13 @@ func (c *Cluster) Failover(t testing.TB, key string) *Server {
 	t.Helper()
 	old := c.Primary(t, key)
 	replica := c.replica(t, old)
-	var asked time.Time
+	var requested time.Time
 	return c.waitForOwner(t, key, readyTimeout, func(owner *Server) error {
 		if owner == replica {
 			return owner.checkServing()
 		}
-		if time.Since(asked) > manualFailoverTimeout {
-			asked = time.Now()
+		if time.Since(requested) > manualFailoverTimeout {
+			requested = time.Now()
 			if _, err := replica.try(probeTimeout, "cluster", "failover"); err != nil {
 				return err
 			}

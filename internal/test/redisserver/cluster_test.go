@@ -32,32 +32,32 @@ func TestClusterServesEverySlotFromTheStart(t *testing.T) {
 	require.Empty(t, c.Replicas(t, c.Nodes()[3]))
 }
 
-func TestClusterNeedsNoReplicasAndTakesSettings(t *testing.T) {
+func TestClusterWithoutReplicas(t *testing.T) {
 	t.Parallel()
 	c := StartCluster(t, 3, 0, WithConfig("cluster-node-timeout", "1999"))
 	for _, s := range c.Nodes() {
 		require.Equal(t, []any{"cluster-node-timeout", "1999"}, s.Do(t, "config", "get", "cluster-node-timeout"))
 	}
-	a := runFake(t, func(t testing.TB) { c.WaitForPrimary(t, "k", c.Primary(t, "k"), pollInterval) })
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "is still the primary")
-	require.Contains(t, a.output, "end of the log of "+c.Nodes()[2].Addr())
+	tb := runFake(t, func(t testing.TB) { c.WaitForPrimary(t, "k", c.Primary(t, "k"), pollInterval) })
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "is still the primary")
+	require.Contains(t, tb.output, "end of the log of "+c.Nodes()[2].Addr())
 	c.Nodes()[2].Kill()
-	a = runFake(t, func(t testing.TB) { c.WaitReady(t, pollInterval) })
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "end of the log of "+c.Nodes()[2].Addr()+" (paused or dead)")
+	tb = runFake(t, func(t testing.TB) { c.WaitReady(t, pollInterval) })
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "end of the log of "+c.Nodes()[2].Addr()+" (paused or dead)")
 }
 
 func TestClusterClientTakesOptionsAndEndsWithItsTest(t *testing.T) {
 	t.Parallel()
 	c := StartCluster(t, 3, 0, WithConfig("requirepass", "secret"))
 	var client *redis.ClusterClient
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		client = c.Client(t, func(o *redis.ClusterOptions) { o.MaxRedirects = 7 })
 		require.NoError(t, client.Set(testContext(t), "k", "v", 0).Err())
 		require.Equal(t, 7, client.Options().MaxRedirects)
 	})
-	require.Empty(t, a.output)
+	require.Empty(t, tb.output)
 	require.ErrorIs(t, client.Ping(testContext(t)).Err(), redis.ErrClosed)
 
 	to := otherNode(c, c.Primary(t, "k"))
@@ -176,7 +176,7 @@ func TestLostPrimaryIsReplacedAndComesBackAsReplica(t *testing.T) {
 	}
 }
 
-func TestRestartedNodeKeepsItsPlace(t *testing.T) {
+func TestRestartedNodeKeepsIDAndRole(t *testing.T) {
 	Long(t)
 	t.Parallel()
 	c := StartCluster(t, 2, 1)
@@ -198,16 +198,16 @@ func TestClusterEndsWithItsTest(t *testing.T) {
 	t.Parallel()
 	Require(t)
 	var c *Cluster
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		c = StartCluster(t, 3, 0)
 		c.nodes[0].Kill()
 		c.nodes[1].Pause()
 		t.Fatalf("failed on purpose")
 	})
-	require.Contains(t, a.output, "failed on purpose")
+	require.Contains(t, tb.output, "failed on purpose")
 	for _, s := range c.Nodes() {
 		await(t, s.current().exited)
-		require.Contains(t, a.output, "log of redis-server "+s.Addr())
+		require.Contains(t, tb.output, "log of redis-server "+s.Addr())
 	}
 }
 

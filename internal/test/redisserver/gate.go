@@ -5,7 +5,7 @@ import "sync"
 // A gate can block all of a relay's traffic. The zero value is open.
 type gate struct {
 	mu     sync.RWMutex
-	opened chan struct{} // closed at opening; nil while open
+	opened chan struct{} // closed when the gate opens; nil while open
 }
 
 // set shuts or opens the gate. Shutting it waits for writes in progress.

@@ -19,9 +19,9 @@ type link struct {
 	cancel   context.CancelFunc
 
 	mu      sync.Mutex
-	server  *net.TCPConn // nil until dialled
+	server  *net.TCPConn // nil until dialed
 	tracker tracker
-	ended   int // readers that have seen the end of their connection
+	ended   int // readers that have reached EOF
 }
 
 func newLink(r *Relay, client *net.TCPConn) *link {
@@ -79,8 +79,8 @@ func (l *link) shut(end func(*net.TCPConn)) {
 		return
 	}
 	l.cancel()
-	for _, t := range l.tracker.calls {
-		t.refund() // before the client can try again
+	for _, c := range l.tracker.calls {
+		c.refund() // before the client can try again
 	}
 	l.tracker.calls = nil
 	end(l.client)
@@ -107,11 +107,11 @@ func (l *link) readRequests() {
 			l.requests.push(packet{data: req.raw})
 			continue
 		}
-		t := l.admit(req)
-		if t.plan.stopReading {
+		c := l.admit(req)
+		if c.plan.stopReading {
 			return
 		}
-		if t.command == "psync" {
+		if c.command == "psync" {
 			l.copy(in, l.requests)
 			return
 		}
@@ -121,27 +121,27 @@ func (l *link) readRequests() {
 // admit applies the matching rule, if any, and queues the request.
 func (l *link) admit(req request) *call {
 	rule := l.relay.ruleSet.record(req.args)
-	t := newCall(req.args, plan{})
+	c := newCall(req.args, plan{})
 	if rule != nil {
-		t.plan = rule.action.plan(rule.released)
-		if t.plan.affectsReply() {
-			t.rule = rule
+		c.plan = rule.action.plan(rule.released)
+		if c.plan.affectsReply() {
+			c.rule = rule
 		} else {
-			rule.apply()
+			rule.fire()
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
-		t.refund()
-		return t
+		c.refund()
+		return c
 	}
-	l.tracker.push(t) // before the server can answer
-	if !t.plan.local {
-		l.requests.push(packet{data: req.raw, hold: t.plan.hold})
+	l.tracker.push(c) // before the server can reply
+	if !c.plan.local {
+		l.requests.push(packet{data: req.raw, hold: c.plan.hold})
 	}
 	l.flushLocal()
-	return t
+	return c
 }
 
 // readReplies forwards replies until EOF.
@@ -156,7 +156,7 @@ func (l *link) readReplies() {
 			}
 			return
 		}
-		if t := l.deliver(f); t != nil && t.command == "psync" {
+		if c := l.deliver(f); c != nil && c.command == "psync" {
 			l.copy(in, l.replies)
 			return
 		}
@@ -170,24 +170,24 @@ func (l *link) deliver(f frame) *call {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := l.tracker.resolve(f)
+	c := l.tracker.resolve(f)
 	p := packet{data: f.raw}
-	if t != nil {
-		p.hold, p.last = t.plan.reply.hold, t.plan.reply.last
-		if t.rule != nil {
-			t.rule.apply()
-			t.rule = nil // used up, even if more confirmations follow
+	if c != nil {
+		p.hold, p.last = c.plan.reply.hold, c.plan.reply.last
+		if c.rule != nil {
+			c.rule.fire()
+			c.rule = nil // used up, even if more confirmations follow
 		}
 	}
 	l.reply(p)
 	l.flushLocal()
-	return t
+	return c
 }
 
 // flushLocal queues the relay's own replies that are next in order.
 func (l *link) flushLocal() {
-	for t := l.tracker.local(); t != nil; t = l.tracker.local() {
-		l.reply(t.plan.reply)
+	for c := l.tracker.local(); c != nil; c = l.tracker.local() {
+		l.reply(c.plan.reply)
 	}
 }
 
@@ -241,7 +241,7 @@ func (l *link) writeRequest(p packet) (more bool) {
 		return false
 	}
 	_, err := l.server.Write(p.data)
-	return err == nil // the reader of replies sees the failure too, and acts on it
+	return err == nil // readReplies handles a broken connection
 }
 
 func (l *link) writeReply(p packet) (more bool) {

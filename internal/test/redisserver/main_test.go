@@ -18,7 +18,7 @@ const testTimeout = 10 * time.Second
 const quietPeriod = 50 * time.Millisecond
 
 func TestMain(m *testing.M) {
-	RunSideBySide(8)
+	SetDefaultParallelism(8)
 	goleak.VerifyTestMain(m)
 }
 
@@ -69,58 +69,58 @@ type fakeTB struct {
 
 // runFake runs f and its cleanups with a fakeTB.
 func runFake(t *testing.T, f func(t testing.TB)) *fakeTB {
-	a := &fakeTB{TB: t}
+	tb := &fakeTB{TB: t}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer a.cleanup()
-		f(a)
+		defer tb.cleanup()
+		f(tb)
 	}()
 	<-done
-	return a
+	return tb
 }
 
-func (a *fakeTB) Cleanup(f func()) { a.cleanups = append(a.cleanups, f) }
+func (tb *fakeTB) Cleanup(f func()) { tb.cleanups = append(tb.cleanups, f) }
 
-func (a *fakeTB) cleanup() {
-	for i := len(a.cleanups) - 1; i >= 0; i-- {
-		a.cleanups[i]()
+func (tb *fakeTB) cleanup() {
+	for i := len(tb.cleanups) - 1; i >= 0; i-- {
+		tb.cleanups[i]()
 	}
 }
 
-func (a *fakeTB) record(format string, args ...any) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.output += fmt.Sprintf(format, args...) + "\n"
+func (tb *fakeTB) record(format string, args ...any) {
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	tb.output += fmt.Sprintf(format, args...) + "\n"
 }
 
-func (a *fakeTB) Logf(format string, args ...any) { a.record(format, args...) }
+func (tb *fakeTB) Logf(format string, args ...any) { tb.record(format, args...) }
 
-func (a *fakeTB) Errorf(format string, args ...any) {
-	a.record(format, args...)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.failed = true
+func (tb *fakeTB) Errorf(format string, args ...any) {
+	tb.record(format, args...)
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	tb.failed = true
 }
 
-func (a *fakeTB) Fatalf(format string, args ...any) {
-	a.Errorf(format, args...)
+func (tb *fakeTB) Fatalf(format string, args ...any) {
+	tb.Errorf(format, args...)
 	runtime.Goexit()
 }
 
-func (a *fakeTB) FailNow() {
-	a.Errorf("failed")
+func (tb *fakeTB) FailNow() {
+	tb.Errorf("failed")
 	runtime.Goexit()
 }
 
-func (a *fakeTB) Skipf(format string, args ...any) {
-	a.record(format, args...)
-	a.skipped = true
+func (tb *fakeTB) Skipf(format string, args ...any) {
+	tb.record(format, args...)
+	tb.skipped = true
 	runtime.Goexit()
 }
 
-func (a *fakeTB) Failed() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.failed
+func (tb *fakeTB) Failed() bool {
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	return tb.failed
 }

@@ -36,7 +36,7 @@ func (c *Cluster) BeginMigration(t testing.TB, key string, to *Server) *Migratio
 	return m
 }
 
-// MoveKeys moves these keys of the slot; ones that do not exist are ignored.
+// MoveKeys moves the given keys, skipping any that do not exist.
 func (m *Migration) MoveKeys(t testing.TB, keys ...string) {
 	t.Helper()
 	if len(keys) == 0 {
@@ -64,7 +64,7 @@ func (m *Migration) Finish(t testing.TB) {
 	// without an owner.
 	m.assignSlot(t, m.To)
 	for _, s := range running(m.cluster.nodes) {
-		if s != m.To && s.isPrimary() == nil {
+		if s != m.To && s.checkPrimary() == nil {
 			m.assignSlot(t, s)
 		}
 	}
@@ -96,16 +96,16 @@ func (m *Migration) remainingKeys(t testing.TB) (keys []string) {
 	return keys
 }
 
-// MoveSlotAtOnce is like MoveSlot but uses atomic slot migration. It returns
-// false on servers older than Redis 8.4 or Valkey 9.0, which lack it.
-func (c *Cluster) MoveSlotAtOnce(t testing.TB, key string, to *Server) (possible bool) {
+// MoveSlotAtomically is like MoveSlot but uses atomic slot migration. It
+// returns false on servers older than Redis 8.4 or Valkey 9.0, which lack it.
+func (c *Cluster) MoveSlotAtomically(t testing.TB, key string, to *Server) (supported bool) {
 	t.Helper()
 	m := &Migration{From: c.Primary(t, key), To: to, cluster: c, key: key, slot: c.Slot(t, key)}
 	_, err := to.try(adminTimeout, "cluster", "migration", "import", m.slot, m.slot)
-	if isUnknown(err) { // try the Valkey command
+	if isUnknownSubcommand(err) { // try the Valkey command
 		_, err = m.From.try(adminTimeout, "cluster", "migrateslots", "slotsrange", m.slot, m.slot, "node", to.id(t))
 	}
-	if isUnknown(err) {
+	if isUnknownSubcommand(err) {
 		return false
 	}
 	if err != nil {
@@ -115,6 +115,6 @@ func (c *Cluster) MoveSlotAtOnce(t testing.TB, key string, to *Server) (possible
 	return true
 }
 
-func isUnknown(err error) bool {
+func isUnknownSubcommand(err error) bool {
 	return err != nil && strings.Contains(strings.ToLower(err.Error()), "unknown subcommand")
 }

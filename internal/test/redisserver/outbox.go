@@ -86,7 +86,7 @@ func (o *outbox) take(fit func(packet) bool) (packet, bool) {
 		return packet{}, false
 	}
 	p := o.packets[0]
-	o.packets[0] = packet{} // let go of the bytes
+	o.packets[0] = packet{} // allow the data to be garbage collected
 	o.packets = o.packets[1:]
 	return p, true
 }

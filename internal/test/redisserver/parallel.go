@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-// RunSideBySide sets the default of -parallel to n. The usual default of one
-// test per core is too low for tests that mostly wait. Call it from TestMain.
-func RunSideBySide(n int) {
+// SetDefaultParallelism sets -parallel to n unless the flag was given. One test
+// per core is too few for tests that mostly wait. Call it from TestMain.
+func SetDefaultParallelism(n int) {
 	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })

@@ -11,7 +11,7 @@ import (
 
 func TestProgramIsPausedResumedAndKilled(t *testing.T) {
 	t.Parallel()
-	Require(t) // no POSIX signals without it
+	Require(t) // skips systems without POSIX signals
 	cmd := exec.Command("cat")
 	var out bytes.Buffer
 	cmd.Stdout = &out
@@ -19,13 +19,13 @@ func TestProgramIsPausedResumedAndKilled(t *testing.T) {
 	require.NoError(t, err)
 	p := StartProgram(t, cmd)
 	p.Pause()
-	_, err = in.Write([]byte("read when it goes on"))
+	_, err = in.Write([]byte("written while paused"))
 	require.NoError(t, err)
 	require.NoError(t, in.Close())
 	requireQuiet(t, p.Exited())
 	p.Resume()
 	await(t, p.Exited())
-	assert.Equal(t, "read when it goes on", out.String())
+	assert.Equal(t, "written while paused", out.String())
 
 	p = StartProgram(t, exec.Command("sleep", "1000"))
 	p.Pause()

@@ -116,9 +116,9 @@ func (r *Relay) ForgetRequests() { r.ruleSet.forget() }
 // relay.
 func (r *Relay) OnRequest(f func(args []string)) { r.ruleSet.observe(f) }
 
-// Lead routes new connections to target, like a virtual IP that has moved.
+// Reroute routes new connections to target, like a virtual IP that has moved.
 // Existing connections are unaffected.
-func (r *Relay) Lead(target string) {
+func (r *Relay) Reroute(target string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.target = target

@@ -181,7 +181,7 @@ func TestReplyRuleSurvivesClosedConnection(t *testing.T) {
 	require.Equal(t, 1, rule.Count())
 }
 
-func TestDroppedRequestEndsThePipelineThere(t *testing.T) {
+func TestDroppedRequestTruncatesPipeline(t *testing.T) {
 	s := newFixture(t)
 	s.Once(ArgContains("b"), DropRequest)
 	p := s.c.Pipeline()
@@ -204,7 +204,7 @@ func TestRetryingClientExecutesTwiceAfterADroppedReply(t *testing.T) {
 	require.Equal(t, 2, s.Requests(Command("incr")))
 }
 
-func TestCannedAnswerKeepsItsPlace(t *testing.T) {
+func TestCannedReplyKeepsPipelineOrder(t *testing.T) {
 	s := newFixture(t)
 	rule := s.Times(2, Command("get"), ReplyWith("-LOADING Redis is loading\r\n"))
 	p := s.c.Pipeline()
@@ -333,7 +333,7 @@ func TestBlackHoleKeepsBytesAndConnections(t *testing.T) {
 	require.Equal(t, "1", s.get("n"))
 }
 
-func TestBlackHoleAcceptsNewConnectionsInSilence(t *testing.T) {
+func TestBlackHoleAcceptsNewConnections(t *testing.T) {
 	s := newFixture(t)
 	s.BlackHole(true)
 	conn, err := net.Dial("tcp", s.Relay.Addr())
@@ -555,19 +555,19 @@ func TestRelayEndsWithItsTest(t *testing.T) {
 		"delay": func(r *Relay) { r.Delay(time.Hour) },
 	} {
 		var r *Relay
-		a := runFake(t, func(t testing.TB) {
+		tb := runFake(t, func(t testing.TB) {
 			r = NewRelay(t, s.Addr())
 			conn, err := net.Dial("tcp", r.Addr())
 			require.NoError(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
-			came := make(chan struct{})
-			r.OnRequest(func([]string) { close(came) })
+			arrived := make(chan struct{})
+			r.OnRequest(func([]string) { close(arrived) })
 			fault(r)
 			_, err = conn.Write(encode("ping"))
 			require.NoError(t, err)
-			await(t, came)
+			await(t, arrived)
 		})
-		require.Empty(t, a.output, name)
+		require.Empty(t, tb.output, name)
 		require.Zero(t, r.Conns(), name)
 		_, err := r.listener.Accept()
 		require.ErrorIs(t, err, net.ErrClosed, name)
@@ -581,7 +581,7 @@ func TestRelayEndsWithItsTest(t *testing.T) {
 func TestMalformedRESPFailsTest(t *testing.T) {
 	t.Parallel()
 	s := Start(t)
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		conn, err := net.Dial("tcp", NewRelay(t, s.Addr()).Addr())
 		require.NoError(t, err)
 		defer conn.Close()
@@ -590,8 +590,8 @@ func TestMalformedRESPFailsTest(t *testing.T) {
 		_, err = conn.Read(make([]byte, 1))
 		require.Error(t, err)
 	})
-	require.Regexp(t, `^redisserver: relay to .*: malformed RESP.*\n$`, a.output)
-	require.True(t, a.failed)
+	require.Regexp(t, `^redisserver: relay to .*: malformed RESP.*\n$`, tb.output)
+	require.True(t, tb.failed)
 }
 
 func TestRelayWithoutServerClosesClients(t *testing.T) {
@@ -617,7 +617,7 @@ func BenchmarkPing(b *testing.B) {
 	}
 }
 
-func TestLeadReroutesNewConnections(t *testing.T) {
+func TestRerouteAffectsOnlyNewConnections(t *testing.T) {
 	s := newFixture(t, func(o *redis.Options) { o.PoolSize = 2 })
 	other := Start(t)
 	s.Server.Do(t, "set", "which", "first")
@@ -626,7 +626,7 @@ func TestLeadReroutesNewConnections(t *testing.T) {
 	defer sub.Close()
 	_, err := sub.Receive(s.ctx)
 	require.NoError(t, err)
-	s.Lead(other.Addr())
+	s.Reroute(other.Addr())
 	require.Equal(t, "second", s.Relay.Client(t, NoRetry).Get(s.ctx, "which").Val())
 	require.Equal(t, "first", s.c.Get(s.ctx, "which").Val())
 	s.Server.Do(t, "publish", "channel", "still here")

@@ -96,7 +96,7 @@ func (s *Server) offset(field string) (int64, error) {
 	return strconv.ParseInt(number, 10, 64)
 }
 
-func (s *Server) isPrimary() error {
+func (s *Server) checkPrimary() error {
 	name, _, err := s.role()
 	if err == nil && name != "master" {
 		err = fmt.Errorf("%s is a %s", s.Addr(), name)

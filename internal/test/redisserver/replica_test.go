@@ -27,9 +27,9 @@ func TestNothingIsStartedWithoutServer(t *testing.T) {
 		"cluster":    func(t testing.TB) { StartCluster(t, 3, 1) },
 		"sentinel":   func(t testing.TB) { StartSentinel(t, 1) },
 	} {
-		a := runFake(t, start)
-		require.True(t, a.skipped, name)
-		require.False(t, a.failed, name)
+		tb := runFake(t, start)
+		require.True(t, tb.skipped, name)
+		require.False(t, tb.failed, name)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestStartFailureStopsOtherServers(t *testing.T) {
 	t.Parallel()
 	Require(t)
 	var servers []*Server
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		StartMany(t, 3, func(s *Server) {
 			servers = append(servers, s)
 			if len(servers) == 2 {
@@ -45,8 +45,8 @@ func TestStartFailureStopsOtherServers(t *testing.T) {
 			}
 		})
 	})
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "no-such-thing")
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "no-such-thing")
 	for _, s := range servers {
 		await(t, s.current().exited)
 	}
@@ -63,8 +63,8 @@ func TestReplicasAcknowledgeFromTheStart(t *testing.T) {
 	require.EqualValues(t, 2, acknowledged)
 	for _, replica := range replicas {
 		require.Equal(t, "v", replica.Do(t, "get", "k"))
-		a := runFake(t, func(t testing.TB) { replica.Do(t, "set", "k", "w") })
-		require.Contains(t, a.output, "READONLY")
+		tb := runFake(t, func(t testing.TB) { replica.Do(t, "set", "k", "w") })
+		require.Contains(t, tb.output, "READONLY")
 	}
 }
 

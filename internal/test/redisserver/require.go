@@ -33,7 +33,7 @@ func Require(t testing.TB) {
 func Long(t testing.TB) {
 	t.Helper()
 	if os.Getenv(EnvLong) == "" {
-		t.Skipf("takes long: set %s=1 to run it, as CI does", EnvLong)
+		t.Skipf("slow test: set %s=1 to run it, as CI does", EnvLong)
 	}
 }
 

@@ -6,24 +6,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRequireSkipsWithoutServerAndSaysHowToGetOne(t *testing.T) {
+func TestRequireSkipsWithInstallHint(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv(EnvBinary, "")
 	t.Setenv(EnvRequire, "")
-	a := runFake(t, func(t testing.TB) { Require(t) })
-	require.True(t, a.skipped)
-	require.False(t, a.failed)
-	require.Regexp(t, `^redisserver: no redis-server.*install it.*\n$`, a.output)
+	tb := runFake(t, func(t testing.TB) { Require(t) })
+	require.True(t, tb.skipped)
+	require.False(t, tb.failed)
+	require.Regexp(t, `^redisserver: no redis-server.*install it.*\n$`, tb.output)
 }
 
 func TestRequireFailsWhenServerIsMandatory(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv(EnvBinary, "")
 	t.Setenv(EnvRequire, "1")
-	a := runFake(t, func(t testing.TB) { Start(t) })
-	require.True(t, a.failed)
-	require.False(t, a.skipped)
-	require.Contains(t, a.output, "install it")
+	tb := runFake(t, func(t testing.TB) { Start(t) })
+	require.True(t, tb.failed)
+	require.False(t, tb.skipped)
+	require.Contains(t, tb.output, "install it")
 }
 
 func TestRequireTakesTheBinaryFromTheEnvironment(t *testing.T) {

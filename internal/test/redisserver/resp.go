@@ -17,7 +17,7 @@ const maxBulk = 512 << 20
 // ended.
 var errMalformed = errors.New("malformed RESP")
 
-// request is one command as the client sent it.
+// A request is one command as the client sent it.
 type request struct {
 	raw  []byte
 	args []string // empty for an empty array, which a server ignores
@@ -42,44 +42,44 @@ func newRESPReader(conn io.Reader) *respReader {
 }
 
 // partial returns the bytes consumed by the last, incomplete read.
-func (w *respReader) partial() []byte { return w.raw }
+func (r *respReader) partial() []byte { return r.raw }
 
 // chunk returns whatever bytes come next, for a stream that is not RESP.
-func (w *respReader) chunk() ([]byte, error) {
-	w.raw = nil
-	if _, err := w.in.Peek(1); err != nil {
+func (r *respReader) chunk() ([]byte, error) {
+	r.raw = nil
+	if _, err := r.in.Peek(1); err != nil {
 		return nil, err
 	}
-	b := make([]byte, w.in.Buffered())
-	_, err := io.ReadFull(w.in, b)
+	b := make([]byte, r.in.Buffered())
+	_, err := io.ReadFull(r.in, b)
 	return b, err
 }
 
 // request reads one array of bulk strings.
-func (w *respReader) request() (request, error) {
-	w.raw = nil
-	n, err := w.header('*')
+func (r *respReader) request() (request, error) {
+	r.raw = nil
+	n, err := r.header('*')
 	if err != nil {
 		return request{}, err
 	}
 	args := make([]string, 0, max(n, 0))
 	for range n {
-		size, err := w.header('$')
+		size, err := r.header('$')
 		if err != nil {
 			return request{}, err
 		}
-		arg, err := w.bulk(size)
+		arg, err := r.bulk(size)
 		if err != nil {
 			return request{}, err
 		}
 		args = append(args, string(arg))
 	}
-	return request{raw: w.raw, args: args}, nil
+	return request{raw: r.raw, args: args}, nil
 }
 
 // header reads a length line of the given kind.
-func (w *respReader) header(kind byte) (int, error) {
-	line, err := w.line()
+func (r *respReader) header(kind byte) (int, error) {
+	line, err := r.line()
 	if err != nil {
 		return 0, err
 	}
@@ -91,22 +91,22 @@ func (w *respReader) header(kind byte) (int, error) {
 
 // frame reads one reply. The bare newline that a primary sends as a keepalive
 // to a waiting replica is a frame of kind '\n'.
-func (w *respReader) frame() (frame, error) {
-	w.raw = nil
-	if b, err := w.in.Peek(1); err == nil && b[0] == '\n' {
-		_, err = w.in.Discard(1)
+func (r *respReader) frame() (frame, error) {
+	r.raw = nil
+	if b, err := r.in.Peek(1); err == nil && b[0] == '\n' {
+		_, err = r.in.Discard(1)
 		return frame{raw: []byte{'\n'}, kind: '\n'}, err
 	}
 	var f frame
-	kind, _, err := w.value(&f.words)
-	f.raw, f.kind = w.raw, kind
+	kind, _, err := r.value(&f.words)
+	f.raw, f.kind = r.raw, kind
 	return f, err
 }
 
 // value reads one value recursively. For a scalar it returns the text. For an
 // aggregate it appends the first two elements to words, if non-nil.
-func (w *respReader) value(words *[]string) (kind byte, text []byte, err error) {
-	line, err := w.line()
+func (r *respReader) value(words *[]string) (kind byte, text []byte, err error) {
+	line, err := r.line()
 	if err != nil {
 		return 0, nil, err
 	}
@@ -121,14 +121,14 @@ func (w *respReader) value(words *[]string) (kind byte, text []byte, err error) 
 	}
 	switch kind {
 	case '$', '=', '!':
-		text, err = w.bulk(n)
+		text, err = r.bulk(n)
 	case '*', '~', '>':
-		err = w.elements(n, words)
+		err = r.elements(n, words)
 	case '%':
-		err = w.elements(2*n, words)
-	case '|': // an attribute of the value that follows, and part of it
-		if err = w.elements(2*n, nil); err == nil {
-			return w.value(words)
+		err = r.elements(2*n, words)
+	case '|': // an attribute belongs to the value that follows
+		if err = r.elements(2*n, nil); err == nil {
+			return r.value(words)
 		}
 	default:
 		err = fmt.Errorf("%w: %q", errMalformed, line)
@@ -136,9 +136,9 @@ func (w *respReader) value(words *[]string) (kind byte, text []byte, err error) 
 	return kind, text, err
 }
 
-func (w *respReader) elements(n int, words *[]string) error {
+func (r *respReader) elements(n int, words *[]string) error {
 	for range n {
-		_, text, err := w.value(nil)
+		_, text, err := r.value(nil)
 		if err != nil {
 			return err
 		}
@@ -150,37 +150,37 @@ func (w *respReader) elements(n int, words *[]string) error {
 }
 
 // bulk reads n bytes and the line end; a null string (-1) has neither.
-func (w *respReader) bulk(n int) ([]byte, error) {
+func (r *respReader) bulk(n int) ([]byte, error) {
 	if n < 0 {
 		return nil, nil
 	}
-	start, end := len(w.raw), len(w.raw)+n+2
-	for len(w.raw) < end { // grow as data arrives; n is untrusted
-		if err := w.fill(min(end-len(w.raw), 1<<20)); err != nil {
+	start, end := len(r.raw), len(r.raw)+n+2
+	for len(r.raw) < end { // grow as data arrives; n is untrusted
+		if err := r.fill(min(end-len(r.raw), 1<<20)); err != nil {
 			return nil, err
 		}
 	}
-	if string(w.raw[start+n:]) != "\r\n" {
+	if string(r.raw[start+n:]) != "\r\n" {
 		return nil, fmt.Errorf("%w: string of %d bytes has no end", errMalformed, n)
 	}
-	return w.raw[start : start+n], nil
+	return r.raw[start : start+n], nil
 }
 
 // fill reads n bytes into w.raw, keeping a partial read on error.
-func (w *respReader) fill(n int) error {
-	start := len(w.raw)
-	w.raw = slices.Grow(w.raw, n)[:start+n]
-	got, err := io.ReadFull(w.in, w.raw[start:])
-	w.raw = w.raw[:start+got]
+func (r *respReader) fill(n int) error {
+	start := len(r.raw)
+	r.raw = slices.Grow(r.raw, n)[:start+n]
+	got, err := io.ReadFull(r.in, r.raw[start:])
+	r.raw = r.raw[:start+got]
 	return err
 }
 
 // line reads a non-empty line and returns it without the CRLF.
-func (w *respReader) line() ([]byte, error) {
-	start := len(w.raw)
+func (r *respReader) line() ([]byte, error) {
+	start := len(r.raw)
 	for {
-		part, err := w.in.ReadSlice('\n')
-		w.raw = append(w.raw, part...)
+		part, err := r.in.ReadSlice('\n')
+		r.raw = append(r.raw, part...)
 		if err == nil {
 			break
 		}
@@ -188,7 +188,7 @@ func (w *respReader) line() ([]byte, error) {
 			return nil, err
 		}
 	}
-	line := w.raw[start:]
+	line := r.raw[start:]
 	if len(line) < 3 || line[len(line)-2] != '\r' {
 		return nil, fmt.Errorf("%w: %q", errMalformed, line)
 	}
@@ -213,10 +213,10 @@ func encode(args ...string) []byte {
 }
 
 // roundTrip sends one request and returns the raw reply.
-func roundTrip(conn io.Writer, w *respReader, args ...string) (string, error) {
+func roundTrip(conn io.Writer, r *respReader, args ...string) (string, error) {
 	if _, err := conn.Write(encode(args...)); err != nil {
 		return "", err
 	}
-	f, err := w.frame()
+	f, err := r.frame()
 	return string(f.raw), err
 }

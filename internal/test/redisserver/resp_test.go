@@ -57,16 +57,16 @@ func TestFrameKeepsEveryByteOfEveryType(t *testing.T) {
 		for how, cut := range readers {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				t.Parallel()
-				w := newRESPReader(cut(strings.NewReader(want.raw + ":7\r\n")))
-				f, err := w.frame()
+				r := newRESPReader(cut(strings.NewReader(want.raw + ":7\r\n")))
+				f, err := r.frame()
 				require.NoError(t, err)
 				require.True(t, want.raw == string(f.raw), "bytes differ")
 				require.Equal(t, want.kind, f.kind)
 				require.Equal(t, want.words, f.words)
-				next, err := w.frame()
+				next, err := r.frame()
 				require.NoError(t, err)
 				require.Equal(t, ":7\r\n", string(next.raw))
-				_, err = w.frame()
+				_, err = r.frame()
 				require.ErrorIs(t, err, io.EOF)
 			})
 		}
@@ -109,14 +109,14 @@ func TestReadPipelinedRequests(t *testing.T) {
 	for how, cut := range readers {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
-			w := newRESPReader(cut(bytes.NewReader(stream.Bytes())))
+			r := newRESPReader(cut(bytes.NewReader(stream.Bytes())))
 			for _, args := range want {
-				req, err := w.request()
+				req, err := r.request()
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(encode(args...), req.raw), "bytes differ")
 				require.Equal(t, args, req.args)
 			}
-			_, err := w.request()
+			_, err := r.request()
 			require.ErrorIs(t, err, io.EOF)
 		})
 	}
@@ -129,11 +129,11 @@ func TestMalformedRequests(t *testing.T) {
 		require.ErrorIs(t, err, errMalformed, "%q", raw)
 	}
 	for _, raw := range []string{"", "*", "*2\r\n$1\r\na\r\n", "*1\r\n$5\r\nab"} {
-		w := newRESPReader(strings.NewReader(raw))
-		_, err := w.request()
+		r := newRESPReader(strings.NewReader(raw))
+		_, err := r.request()
 		require.NotErrorIs(t, err, errMalformed, "%q", raw)
 		require.Error(t, err)
-		require.Equal(t, raw, string(w.partial()))
+		require.Equal(t, raw, string(r.partial()))
 	}
 }
 
@@ -145,10 +145,10 @@ func FuzzFrame(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		in := bytes.NewReader(stream)
-		w := newRESPReader(in)
+		r := newRESPReader(in)
 		var got []byte
 		for {
-			frame, err := w.frame()
+			frame, err := r.frame()
 			got = append(got, frame.raw...)
 			if err != nil {
 				require.True(t, errors.Is(err, errMalformed) || in.Len() == 0, "%v", err)

@@ -6,21 +6,21 @@ import (
 	"sync/atomic"
 )
 
-// forever is the number of times that Always applies.
+// forever is the use count of a rule that is never used up.
 const forever = -1
 
 // A Rule injects a fault into matching requests. Its methods are safe for
 // concurrent use and never block.
 type Rule struct {
-	match    Match
-	action   Action
-	ruleSet  *ruleSet
-	left     int // remaining uses; guarded by ruleSet.mu
-	applied  atomic.Int64
-	hit      chan struct{}
-	released chan struct{}
-	hitOnce  sync.Once
-	freeOnce sync.Once
+	match       Match
+	action      Action
+	ruleSet     *ruleSet
+	left        int // remaining uses; guarded by ruleSet.mu
+	fired       atomic.Int64
+	hit         chan struct{}
+	released    chan struct{}
+	hitOnce     sync.Once
+	releaseOnce sync.Once
 }
 
 // Hit returns a channel that is closed when the rule first fires. SwallowReply,
@@ -29,11 +29,11 @@ type Rule struct {
 func (r *Rule) Hit() <-chan struct{} { return r.hit }
 
 // Count returns how many times the rule has fired; see Hit.
-func (r *Rule) Count() int { return int(r.applied.Load()) }
+func (r *Rule) Count() int { return int(r.fired.Load()) }
 
 // Release forwards the traffic delayed by Hold or HoldReply. Later matches are
 // counted but not delayed.
-func (r *Rule) Release() { r.freeOnce.Do(func() { close(r.released) }) }
+func (r *Rule) Release() { r.releaseOnce.Do(func() { close(r.released) }) }
 
 // Remove stops the rule from matching. Traffic already held stays held until
 // Release.
@@ -48,8 +48,8 @@ func (r *Rule) refund() {
 	}
 }
 
-func (r *Rule) apply() {
-	r.applied.Add(1)
+func (r *Rule) fire() {
+	r.fired.Add(1)
 	r.hitOnce.Do(func() { close(r.hit) })
 }
 
@@ -61,38 +61,38 @@ type ruleSet struct {
 	rules     []*Rule
 }
 
-func (b *ruleSet) add(match Match, action Action, times int) *Rule {
+func (s *ruleSet) add(match Match, action Action, times int) *Rule {
 	r := &Rule{
-		match: match, action: action, ruleSet: b, left: times,
+		match: match, action: action, ruleSet: s, left: times,
 		hit: make(chan struct{}), released: make(chan struct{}),
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.rules = append(b.rules, r)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rules = append(s.rules, r)
 	return r
 }
 
-func (b *ruleSet) remove(r *Rule) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.rules = slices.DeleteFunc(b.rules, func(other *Rule) bool { return other == r })
+func (s *ruleSet) remove(r *Rule) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rules = slices.DeleteFunc(s.rules, func(other *Rule) bool { return other == r })
 }
 
-func (b *ruleSet) observe(f func([]string)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.observers = append(b.observers, f)
+func (s *ruleSet) observe(f func([]string)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.observers = append(s.observers, f)
 }
 
 // record logs a request and returns the oldest matching rule, or nil.
-func (b *ruleSet) record(args []string) *Rule {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.seen = append(b.seen, args)
-	for _, observe := range b.observers {
+func (s *ruleSet) record(args []string) *Rule {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.seen = append(s.seen, args)
+	for _, observe := range s.observers {
 		observe(args)
 	}
-	for _, r := range b.rules {
+	for _, r := range s.rules {
 		if r.left != 0 && r.match(args) {
 			if r.left > 0 {
 				r.left--
@@ -103,11 +103,11 @@ func (b *ruleSet) record(args []string) *Rule {
 	return nil
 }
 
-func (b *ruleSet) count(match Match) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (s *ruleSet) count(match Match) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	n := 0
-	for _, args := range b.seen {
+	for _, args := range s.seen {
 		if match(args) {
 			n++
 		}
@@ -115,8 +115,8 @@ func (b *ruleSet) count(match Match) int {
 	return n
 }
 
-func (b *ruleSet) forget() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.seen = nil
+func (s *ruleSet) forget() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.seen = nil
 }

@@ -102,7 +102,7 @@ func (d *Sentinel) WaitForPrimary(t testing.TB, old *Server, within time.Duratio
 		if primary == old {
 			return fmt.Errorf("%s is still the primary", old.Addr())
 		}
-		return primary.isPrimary()
+		return primary.checkPrimary()
 	})
 }
 
@@ -112,17 +112,17 @@ func (d *Sentinel) WaitForPrimary(t testing.TB, old *Server, within time.Duratio
 func (d *Sentinel) Failover(t testing.TB) *Server {
 	t.Helper()
 	old := d.Primary(t)
-	asked := false
+	requested := false
 	return d.waitForPrimary(t, readyTimeout, func(primary *Server) error {
 		if primary != old {
-			return primary.isPrimary()
+			return primary.checkPrimary()
 		}
-		if !asked { // fails during another failover or without an eligible replica
+		if !requested { // fails during another failover or without an eligible replica
 			_, err := running(d.sentinels)[0].try(probeTimeout, "sentinel", "failover", PrimaryName)
 			if err != nil {
 				return err
 			}
-			asked = true
+			requested = true
 		}
 		return fmt.Errorf("%s is still the primary", old.Addr())
 	})

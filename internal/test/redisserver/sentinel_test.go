@@ -73,10 +73,10 @@ func TestSentinelRolesSurviveRestart(t *testing.T) {
 func TestSentinelTimeoutShowsLogs(t *testing.T) {
 	t.Parallel()
 	d := StartSentinel(t, 1)
-	a := runFake(t, func(t testing.TB) { d.WaitForPrimary(t, d.Primary(t), pollInterval) })
-	require.Contains(t, a.output, "is still the primary")
+	tb := runFake(t, func(t testing.TB) { d.WaitForPrimary(t, d.Primary(t), pollInterval) })
+	require.Contains(t, tb.output, "is still the primary")
 	for _, s := range d.all() {
-		require.Contains(t, a.output, "end of the log of "+s.Addr())
+		require.Contains(t, tb.output, "end of the log of "+s.Addr())
 	}
 }
 
@@ -85,13 +85,13 @@ func TestSentinelEndsWithItsTest(t *testing.T) {
 	Require(t)
 	var d *Sentinel
 	began := time.Now()
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		d = StartSentinel(t, 1)
 		d.servers[0].Pause()
 		d.sentinels[0].Pause()
 		d.sentinels[1].Kill()
 	})
-	require.Empty(t, a.output)
+	require.Empty(t, tb.output)
 	require.Less(t, time.Since(began), testTimeout)
 	for _, s := range d.all() {
 		await(t, s.current().exited)

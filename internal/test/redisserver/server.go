@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	bootTimeout  = 20 * time.Second // loading an append-only file included
+	bootTimeout  = 20 * time.Second // includes loading an append-only file
 	probeTimeout = time.Second
 	adminTimeout = 30 * time.Second
 	probeTick    = 2 * time.Millisecond
@@ -64,8 +64,8 @@ func WithPersistence() Option {
 }
 
 // A Server is a redis-server process on a loopback port, without persistence by
-// default. Its methods are safe for concurrent use. If they find the process in
-// the wrong state, they fail the test that started it.
+// default. Its methods are safe for concurrent use. If Restart fails, it fails
+// the test that started the server.
 type Server struct {
 	t        testing.TB
 	bin      string
@@ -334,15 +334,15 @@ func (s *Server) isReady(pid int) bool {
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(probeTimeout))
-	w := newRESPReader(conn)
+	r := newRESPReader(conn)
 	if s.password != "" {
-		_, _ = roundTrip(conn, w, "AUTH", s.password)
+		_, _ = roundTrip(conn, r, "AUTH", s.password)
 	}
-	pong, err := roundTrip(conn, w, "PING") // fails while the server is loading
+	pong, err := roundTrip(conn, r, "PING") // fails while the server is loading
 	if err != nil || pong != "+PONG\r\n" {
 		return false
 	}
-	info, err := roundTrip(conn, w, "INFO", "server")
+	info, err := roundTrip(conn, r, "INFO", "server")
 	return err == nil && strings.Contains(info, fmt.Sprintf("\nprocess_id:%d\r", pid))
 }
 

@@ -24,9 +24,9 @@ func TestDoRepliesAsRESP2(t *testing.T) {
 	s := Start(t)
 	require.Equal(t, int64(1), s.Do(t, "hset", "h", "a", "b"))
 	require.Equal(t, []any{"a", "b"}, s.Do(t, "hgetall", "h"))
-	a := runFake(t, func(t testing.TB) { s.Do(t, "incr", "h") })
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "WRONGTYPE")
+	tb := runFake(t, func(t testing.TB) { s.Do(t, "incr", "h") })
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "WRONGTYPE")
 }
 
 func TestDoLeavesNoConnection(t *testing.T) {
@@ -124,7 +124,7 @@ func TestPersistenceSurvivesKillAndRestart(t *testing.T) {
 	s.Restart()
 	require.Equal(t, "v", s.Do(t, "get", "k"))
 	s.Do(t, "set", "k", "w")
-	s.Restart() // a running one
+	s.Restart() // without a preceding Kill
 	require.Equal(t, "w", s.Do(t, "get", "k"))
 }
 
@@ -154,9 +154,9 @@ func TestTakenPortIsNoticed(t *testing.T) {
 func TestBadConfigReportsServerError(t *testing.T) {
 	t.Parallel()
 	Require(t)
-	a := runFake(t, func(t testing.TB) { Start(t, WithConfig("no-such-thing", "1")) })
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "no-such-thing")
+	tb := runFake(t, func(t testing.TB) { Start(t, WithConfig("no-such-thing", "1")) })
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "no-such-thing")
 }
 
 func TestServerEndsWithItsTest(t *testing.T) {
@@ -169,11 +169,11 @@ func TestServerEndsWithItsTest(t *testing.T) {
 		"again":   (*Server).Restart,
 	} {
 		var s *Server
-		a := runFake(t, func(t testing.TB) {
+		tb := runFake(t, func(t testing.TB) {
 			s = Start(t)
 			end(s)
 		})
-		require.Empty(t, a.output, name)
+		require.Empty(t, tb.output, name)
 		await(t, s.current().exited)
 	}
 }
@@ -182,24 +182,24 @@ func TestFailedTestShowsTheLog(t *testing.T) {
 	t.Parallel()
 	Require(t)
 	var addr string
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		s := Start(t, WithConfig("loglevel", "notice"))
 		addr = s.Addr()
 		t.Errorf("failed on purpose")
 	})
-	require.Contains(t, a.output, "log of redis-server "+addr)
-	require.Contains(t, a.output, "Ready to accept connections")
+	require.Contains(t, tb.output, "log of redis-server "+addr)
+	require.Contains(t, tb.output, "Ready to accept connections")
 }
 
 func TestClientEndsWithItsTest(t *testing.T) {
 	t.Parallel()
 	s := Start(t)
 	var c *redis.Client
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		c = s.Client(t)
 		require.NoError(t, c.Ping(testContext(t)).Err())
 	})
-	require.Empty(t, a.output)
+	require.Empty(t, tb.output)
 	require.ErrorIs(t, c.Ping(testContext(t)).Err(), redis.ErrClosed)
 }
 

@@ -18,11 +18,11 @@ type stalls struct {
 
 type stall struct{ begin, end time.Time }
 
-var machine stalls
+var cpuStalls stalls
 
-// WatchMachine starts recording stalls for Since and Between. Call it from
+// WatchStalls starts recording stalls for Since and Between. Call it from
 // TestMain. Its goroutine runs until the program exits.
-func WatchMachine() { go machine.watch() }
+func WatchStalls() { go cpuStalls.watch() }
 
 func (s *stalls) watch() {
 	for {
@@ -52,13 +52,13 @@ func (s *stalls) last(now time.Time) (last stall, ok bool) {
 func Since(t time.Time) time.Duration { return Between(t, time.Now()) }
 
 // Between is like Since for the interval between two times.
-func Between(from, to time.Time) time.Duration { return machine.without(from, to) }
+func Between(from, to time.Time) time.Duration { return cpuStalls.without(from, to) }
 
-// Expired returns the time between from and to by the wall clock or the
+// ServerElapsed returns the time between from and to by the wall clock or the
 // monotonic clock, whichever is greater. Use it for lower bounds on server
 // timing: Redis uses the wall clock, which some virtual machines adjust by
 // several milliseconds a second.
-func Expired(from, to time.Time) time.Duration {
+func ServerElapsed(from, to time.Time) time.Duration {
 	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
 }
 

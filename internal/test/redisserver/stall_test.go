@@ -24,10 +24,10 @@ func TestStallsDoNotCount(t *testing.T) {
 	}
 }
 
-func TestExpiredUsesFasterClock(t *testing.T) {
+func TestServerElapsedUsesFasterClock(t *testing.T) {
 	from := time.Now()
 	to := from.Add(time.Second)
-	require.Equal(t, time.Second, Expired(from, to))
-	require.Equal(t, 2*time.Second, Expired(from, to.Round(0).Add(time.Second)))
-	require.Equal(t, time.Second, Expired(from, to.Round(0)))
+	require.Equal(t, time.Second, ServerElapsed(from, to))
+	require.Equal(t, 2*time.Second, ServerElapsed(from, to.Round(0).Add(time.Second)))
+	require.Equal(t, time.Second, ServerElapsed(from, to.Round(0)))
 }

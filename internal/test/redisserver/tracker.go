@@ -14,14 +14,14 @@ type call struct {
 	rule    *Rule // if non-nil, fires when the reply arrives
 }
 
-func newCall(args []string, f plan) *call {
-	return &call{command: strings.ToLower(args[0]), numArgs: len(args) - 1, plan: f}
+func newCall(args []string, p plan) *call {
+	return &call{command: strings.ToLower(args[0]), numArgs: len(args) - 1, plan: p}
 }
 
 // refund frees the call's rule for another request, because no reply will come.
-func (t *call) refund() {
-	if t.rule != nil {
-		t.rule.refund()
+func (c *call) refund() {
+	if c.rule != nil {
+		c.rule.refund()
 	}
 }
 
@@ -33,76 +33,76 @@ type tracker struct {
 	channels map[string]bool // confirmed subscriptions; see updateChannels
 }
 
-func (d *tracker) push(t *call) { d.calls = append(d.calls, t) }
+func (t *tracker) push(c *call) { t.calls = append(t.calls, c) }
 
 // resolve returns the call whose reply starts with f. It returns nil if f is
 // unsolicited or continues an earlier reply.
-func (d *tracker) resolve(f frame) *call {
-	if len(d.calls) > 0 && d.calls[0].confirmedBy(f) {
-		return d.confirm(d.calls[0], f)
+func (t *tracker) resolve(f frame) *call {
+	if len(t.calls) > 0 && t.calls[0].confirmedBy(f) {
+		return t.confirm(t.calls[0], f)
 	}
-	if d.unsolicited(f) {
-		d.updateChannels(f) // a cluster node unsubscribes by itself when a slot moves away
+	if t.unsolicited(f) {
+		t.updateChannels(f) // a cluster node unsubscribes by itself when a slot moves away
 		return nil
 	}
-	t := d.pop()
-	if t.command == "reset" && f.kind == '+' {
-		d.channels = nil
+	c := t.pop()
+	if c.command == "reset" && f.kind == '+' {
+		t.channels = nil
 	}
-	return t
+	return c
 }
 
 // local pops the next call if the relay replies to it itself.
-func (d *tracker) local() *call {
-	if len(d.calls) == 0 || !d.calls[0].plan.local {
+func (t *tracker) local() *call {
+	if len(t.calls) == 0 || !t.calls[0].plan.local {
 		return nil
 	}
-	return d.pop()
+	return t.pop()
 }
 
-func (d *tracker) pop() *call {
-	t := d.calls[0]
-	d.calls[0] = nil
-	d.calls = d.calls[1:]
-	return t
+func (t *tracker) pop() *call {
+	c := t.calls[0]
+	t.calls[0] = nil
+	t.calls = t.calls[1:]
+	return c
 }
 
-func (d *tracker) unsolicited(f frame) bool {
+func (t *tracker) unsolicited(f frame) bool {
 	switch {
-	case f.kind == '>', f.kind == '\n', len(d.calls) == 0:
+	case f.kind == '>', f.kind == '\n', len(t.calls) == 0:
 		return true
-	case f.kind == '*' && len(d.channels) > 0 && len(f.words) > 0: // RESP2
+	case f.kind == '*' && len(t.channels) > 0 && len(f.words) > 0: // RESP2
 		return slices.Contains([]string{"message", "pmessage", "smessage"}, f.words[0])
 	}
 	return false
 }
 
-// confirm consumes one confirmation of t, the oldest call, and pops t after the
-// last. It returns t only for the first.
-func (d *tracker) confirm(t *call, f frame) *call {
-	first := t.pending == 0
+// confirm consumes one confirmation of c, the oldest call, and pops c after the
+// last. It returns c only for the first.
+func (t *tracker) confirm(c *call, f frame) *call {
+	first := c.pending == 0
 	if first {
-		t.pending = d.confirmations(t)
+		c.pending = t.confirmations(c)
 	}
-	d.updateChannels(f)
-	if t.pending--; t.pending == 0 {
-		d.pop()
+	t.updateChannels(f)
+	if c.pending--; c.pending == 0 {
+		t.pop()
 	}
 	if !first {
 		return nil
 	}
-	return t
+	return c
 }
 
-// confirmations returns the number of frames in the reply to t. An unsubscribe
+// confirmations returns the number of frames in the reply to c. An unsubscribe
 // without arguments gets one per subscription in its family, and at least one.
-func (d *tracker) confirmations(t *call) int {
-	if t.numArgs > 0 {
-		return t.numArgs
+func (t *tracker) confirmations(c *call) int {
+	if c.numArgs > 0 {
+		return c.numArgs
 	}
-	family, _, _ := pubsub(t.command)
+	family, _, _ := pubsub(c.command)
 	n := 0
-	for channel := range d.channels {
+	for channel := range t.channels {
 		if strings.HasPrefix(channel, family+":") {
 			n++
 		}
@@ -111,34 +111,34 @@ func (d *tracker) confirmations(t *call) int {
 }
 
 // updateChannels applies f to the set of subscriptions.
-func (d *tracker) updateChannels(f frame) {
+func (t *tracker) updateChannels(f frame) {
 	if len(f.words) < 2 {
 		return
 	}
-	family, leaving, ok := pubsub(f.words[0])
+	family, unsubscribe, ok := pubsub(f.words[0])
 	channel := family + ":" + f.words[1]
 	switch {
 	case !ok:
-	case leaving:
-		delete(d.channels, channel)
+	case unsubscribe:
+		delete(t.channels, channel)
 	default:
-		if d.channels == nil {
-			d.channels = make(map[string]bool)
+		if t.channels == nil {
+			t.channels = make(map[string]bool)
 		}
-		d.channels[channel] = true
+		t.channels[channel] = true
 	}
 }
 
-// confirmedBy reports whether f is a confirmation of the pub/sub command t: an
+// confirmedBy reports whether f is a confirmation of the pub/sub command c: an
 // array in RESP2, a push in RESP3. A refusal is an ordinary reply.
-func (t *call) confirmedBy(f frame) bool {
-	_, _, ok := pubsub(t.command)
-	return ok && (f.kind == '*' || f.kind == '>') && len(f.words) > 0 && f.words[0] == t.command
+func (c *call) confirmedBy(f frame) bool {
+	_, _, ok := pubsub(c.command)
+	return ok && (f.kind == '*' || f.kind == '>') && len(f.words) > 0 && f.words[0] == c.command
 }
 
 // pubsub parses the name of a pub/sub command. The family is "" for channels,
 // "p" for patterns and "s" for shard channels.
-func pubsub(command string) (family string, leaving, ok bool) {
+func pubsub(command string) (family string, unsubscribe, ok bool) {
 	prefix, ok := strings.CutSuffix(command, "subscribe")
 	if !ok || !slices.Contains([]string{"", "p", "s", "un", "pun", "sun"}, prefix) {
 		return "", false, false

@@ -9,14 +9,14 @@ import (
 
 // A script feeds server frames to a tracker.
 type script struct {
-	d tracker
-	t *testing.T
+	tracker tracker
+	t       *testing.T
 }
 
 func newScript(t *testing.T, commands ...string) *script {
 	s := &script{t: t}
 	for _, command := range commands {
-		s.d.push(newCall(strings.Fields(command), plan{}))
+		s.tracker.push(newCall(strings.Fields(command), plan{}))
 	}
 	return s
 }
@@ -28,7 +28,7 @@ func (s *script) expect(raw, command string) {
 	f, err := newRESPReader(strings.NewReader(raw)).frame()
 	require.NoError(s.t, err)
 	got := ""
-	if call := s.d.resolve(f); call != nil {
+	if call := s.tracker.resolve(f); call != nil {
 		got = call.command
 	}
 	require.Equal(s.t, command, got, "%q", raw)
@@ -94,7 +94,7 @@ func TestTrackerUnsolicitedUnsubscribe(t *testing.T) {
 	s.expect(pubsubFrame('>', "ssubscribe", "a"), "ssubscribe")
 	s.expect(pubsubFrame('>', "ssubscribe", "b"), "")
 	s.expect(pubsubFrame('>', "sunsubscribe", "b"), "")
-	require.Equal(t, map[string]bool{"s:a": true}, s.d.channels)
+	require.Equal(t, map[string]bool{"s:a": true}, s.tracker.channels)
 }
 
 func TestResetEndsSubscriptions(t *testing.T) {
@@ -108,12 +108,12 @@ func TestResetEndsSubscriptions(t *testing.T) {
 func TestLocalRepliesKeepOrder(t *testing.T) {
 	t.Parallel()
 	s := newScript(t, "get a")
-	s.d.push(newCall([]string{"set"}, plan{local: true}))
-	s.d.push(newCall([]string{"ping"}, plan{}))
-	require.Nil(t, s.d.local())
+	s.tracker.push(newCall([]string{"set"}, plan{local: true}))
+	s.tracker.push(newCall([]string{"ping"}, plan{}))
+	require.Nil(t, s.tracker.local())
 	s.expect("$-1\r\n", "get")
-	require.Equal(t, "set", s.d.local().command)
-	require.Nil(t, s.d.local())
+	require.Equal(t, "set", s.tracker.local().command)
+	require.Nil(t, s.tracker.local())
 	s.expect("+PONG\r\n", "ping")
-	require.Nil(t, s.d.local())
+	require.Nil(t, s.tracker.local())
 }

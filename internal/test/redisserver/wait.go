@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	readyTimeout = 60 * time.Second // far more than any start takes
+	readyTimeout = 60 * time.Second // reached only when a test fails
 	pollInterval = 10 * time.Millisecond
 	tailLines    = 20
 )
@@ -73,7 +73,7 @@ func agreed[T any](servers []*Server, query func(*Server) (T, error)) (T, error)
 	var none T
 	up := running(servers)
 	if len(up) == 0 {
-		return none, errors.New("no server runs")
+		return none, errors.New("no server is running")
 	}
 	results := make(map[*Server]*T, len(up))
 	for _, s := range up {

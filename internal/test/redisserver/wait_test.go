@@ -12,14 +12,14 @@ func TestEventuallyTimeoutShowsErrorAndLogs(t *testing.T) {
 	t.Parallel()
 	up, down := Start(t, WithConfig("loglevel", "notice")), Start(t)
 	down.Pause()
-	a := runFake(t, func(t testing.TB) {
+	tb := runFake(t, func(t testing.TB) {
 		eventually(t, 3*pollInterval, "miracle", []*Server{up, down}, func() error { return errors.New("none yet") })
 	})
-	require.True(t, a.failed)
-	require.Contains(t, a.output, "miracle: not within 30ms: none yet")
-	require.Contains(t, a.output, "end of the log of "+up.Addr()+" (running):")
-	require.Contains(t, a.output, "Ready to accept connections")
-	require.Contains(t, a.output, "end of the log of "+down.Addr()+" (paused or dead):")
+	require.True(t, tb.failed)
+	require.Contains(t, tb.output, "miracle: not within 30ms: none yet")
+	require.Contains(t, tb.output, "end of the log of "+up.Addr()+" (running):")
+	require.Contains(t, tb.output, "Ready to accept connections")
+	require.Contains(t, tb.output, "end of the log of "+down.Addr()+" (paused or dead):")
 }
 
 func TestEventuallyRetriesUntilSuccess(t *testing.T) {
@@ -52,5 +52,5 @@ func TestAgreedIgnoresStoppedServers(t *testing.T) {
 	_, err = agreed(servers, query)
 	require.NoError(t, err)
 	_, err = agreed(servers[2:], query)
-	require.ErrorContains(t, err, "no server runs")
+	require.ErrorContains(t, err, "no server is running")
 }
