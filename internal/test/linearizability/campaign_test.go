@@ -16,8 +16,8 @@ import (
 
 const (
 	clients = 3
-	// takeover is shorter than any automatic failover.
-	takeover = time.Second
+	// minFailoverTime is a lower bound on the duration of an automatic failover.
+	minFailoverTime = time.Second
 	// minAcquisitions is how many locks a round must acquire after the last
 	// possible data loss, however long that takes.
 	minAcquisitions = 10
@@ -41,12 +41,12 @@ type campaign struct {
 	faults  map[string]int
 }
 
-// newCampaign starts the clients. If fault is not empty, their locks have that
+// newCampaign starts the clients. If bug is not empty, their locks have that
 // deliberate bug.
-func newCampaign(t testing.TB, d deployment, fault string) *campaign {
+func newCampaign(t testing.TB, d deployment, bug string) *campaign {
 	c := &campaign{t: t, deployment: d, register: redisserver.Start(t), faults: make(map[string]int)}
 	c.recorder.take()
-	c.config = clientConfig{Kind: d.kind, Addrs: d.addrs, Register: c.register.Addr(), Fault: fault}
+	c.config = clientConfig{Kind: d.kind, Addrs: d.addrs, Register: c.register.Addr(), Bug: bug}
 	for i := range clients {
 		for _, s := range d.servers {
 			c.relays[i] = append(c.relays[i], redisserver.NewRelay(t, s.Addr()))
@@ -167,29 +167,29 @@ func (c *campaign) wait(limit time.Duration, check func() error) {
 }
 
 // disturbServers injects server faults and kills clients, one fault at a time.
-func (c *campaign) disturbServers(length time.Duration, d rng) {
+func (c *campaign) disturbServers(length time.Duration, rnd rng) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), length)
 	defer cancel()
-	all := append(slices.Clone(c.deployment.faults), serverFault{"client killed", harmless, func(_ testing.TB, d rng, _ []string) {
-		i := 1 + d.IntN(clients-1) // client 0 is never killed
+	all := append(slices.Clone(c.deployment.faults), serverFault{"client killed", harmless, func(_ testing.TB, rnd rng, _ []string) {
+		i := 1 + rnd.IntN(clients-1) // client 0 is never killed
 		c.client(i).Kill()
 		c.start(i)
 	}})
-	cycleFaults(ctx, d, all, func(f serverFault) {
+	cycleFaults(ctx, rnd, all, func(f serverFault) {
 		c.countFault(f.what)
 		began := time.Now()
-		c.inject(f, d)
+		c.inject(f, rnd)
 		pause(ctx, time.Since(began)) // leave time in which the guarantees apply
 	})
 }
 
 // cycleFaults injects all faults equally often, in shuffled order and with
 // pauses between them, until ctx is done.
-func cycleFaults[F any](ctx context.Context, d rng, all []F, inject func(F)) {
+func cycleFaults[F any](ctx context.Context, rnd rng, all []F, inject func(F)) {
 	for {
-		d.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+		rnd.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		for _, f := range all {
-			pause(ctx, d.between(10*time.Millisecond, maxLease))
+			pause(ctx, rnd.between(10*time.Millisecond, maxLease))
 			if ctx.Err() != nil {
 				return
 			}
@@ -199,13 +199,13 @@ func cycleFaults[F any](ctx context.Context, d rng, all []F, inject func(F)) {
 }
 
 // inject applies a server fault and records whether it may have lost locks.
-func (c *campaign) inject(f serverFault, d rng) {
+func (c *campaign) inject(f serverFault, rnd rng) {
 	c.detectFailover()
 	began, before := now(), c.lineages
-	f.inject(c.t, d, c.job.Names)
+	f.inject(c.t, rnd, c.job.Names)
 	c.checkedAt, c.lineages = now(), c.lineage(c.t)
-	isAsPlanned := c.lineages == before || f.effect == failsOver && c.checkedAt-began < int64(takeover)
-	if f.effect == losesLocks || !isAsPlanned {
+	planned := c.lineages == before || f.effect == failsOver && c.checkedAt-began < int64(minFailoverTime)
+	if f.effect == losesLocks || !planned {
 		c.recorder.recordLoss(began, c.checkedAt)
 	}
 }
@@ -222,16 +222,16 @@ func (c *campaign) detectFailover() {
 
 // disturbNetwork injects faults into one client at a time, affecting its
 // connections to either one server or all of them.
-func (c *campaign) disturbNetwork(ctx context.Context, d rng) {
-	cycleFaults(ctx, d, slices.Clone(networkFaults), func(f networkFault) {
-		i := d.IntN(clients)
+func (c *campaign) disturbNetwork(ctx context.Context, rnd rng) {
+	cycleFaults(ctx, rnd, slices.Clone(networkFaults), func(f networkFault) {
+		i := rnd.IntN(clients)
 		relays := c.relays[i]
-		if d.chance(50) {
-			n := d.IntN(len(relays))
+		if rnd.chance(50) {
+			n := rnd.IntN(len(relays))
 			relays = relays[n : n+1]
 		}
 		c.countFault(f.what)
-		f.inject(ctx, d, c.client(i), relays)
+		f.inject(ctx, rnd, c.client(i), relays)
 		c.forgetRequests()
 	})
 }

@@ -26,7 +26,7 @@ const envClient = "REDISLOCK_HISTORIES_CLIENT"
 type job struct {
 	Names  []string `json:"names,omitempty"`
 	Seed   uint64   `json:"seed,omitempty"`
-	Once   int      `json:"once,omitempty"`   // if set, use this many unique names instead
+	Unique int      `json:"unique,omitempty"` // if set, use this many unique names instead
 	Steady bool     `json:"steady,omitempty"` // the round has no faults
 }
 
@@ -71,8 +71,8 @@ func runClient(settings string, in io.Reader, out io.Writer) error {
 
 func (c *client) runJob(j job, jobs *json.Decoder) error {
 	switch {
-	case j.Once > 0:
-		return c.lockUniqueNames(j.Once)
+	case j.Unique > 0:
+		return c.lockUniqueNames(j.Unique)
 	case j.Names != nil:
 		return c.round(j, jobs)
 	}
@@ -148,11 +148,11 @@ func clientMain(settings string) {
 // lockUniqueNames acquires and releases the given number of distinct locks. It
 // runs without faults.
 func (c *client) lockUniqueNames(names int) error {
-	const atOnce = 100
+	const concurrency = 100
 	var next atomic.Int64
 	var all sync.WaitGroup
-	failures := make(chan error, atOnce)
-	for range atOnce {
+	failures := make(chan error, concurrency)
+	for range concurrency {
 		all.Go(func() {
 			for n := next.Add(1); n <= int64(names) && len(failures) == 0; n = next.Add(1) {
 				if err := c.touch(fmt.Sprint("once-", n)); err != nil {

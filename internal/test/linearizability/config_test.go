@@ -17,8 +17,8 @@ type clientConfig struct {
 	Addrs    []string          // servers or sentinels
 	Routes   map[string]string // relay address by server address
 	Register string
-	Number   int // client index; varies the client's options
-	Fault    string
+	Number   int    // client index; varies the client's options
+	Bug      string // deliberate bug to enable, if any
 }
 
 const (
@@ -62,7 +62,7 @@ func (cfg clientConfig) client(addrs ...string) redis.UniversalClient {
 		o.MasterName = redisserver.PrimaryName
 	}
 	client := redis.NewUniversalClient(o)
-	if bug, ok := scriptBugs[cfg.Fault]; ok {
+	if bug, ok := scriptBugs[cfg.Bug]; ok {
 		client.AddHook(bug)
 	}
 	return client

@@ -15,11 +15,11 @@ import (
 
 // A deployment is a set of servers and the faults that apply to them.
 type deployment struct {
-	kind    string
-	addrs   []string              // given to clients
-	servers []*redisserver.Server // excluding sentinels
-	faults  []serverFault
-	replica bool // whether failover is possible
+	kind        string
+	addrs       []string              // given to clients
+	servers     []*redisserver.Server // excluding sentinels
+	faults      []serverFault
+	canFailOver bool
 }
 
 // A serverFault disrupts the servers. Its inject function returns once they
@@ -27,7 +27,7 @@ type deployment struct {
 type serverFault struct {
 	what   string
 	effect effect
-	inject func(t testing.TB, d rng, names []string)
+	inject func(t testing.TB, rnd rng, names []string)
 }
 
 // An effect describes what a fault may do to held locks.
@@ -71,34 +71,34 @@ func startSingle(t testing.TB) deployment {
 // pauseFault returns a fault that pauses a random server too briefly to trigger
 // a failover.
 func pauseFault(servers ...*redisserver.Server) serverFault {
-	return serverFault{"stopped", harmless, func(_ testing.TB, d rng, _ []string) {
-		s := servers[d.IntN(len(servers))]
+	return serverFault{"stopped", harmless, func(_ testing.TB, rnd rng, _ []string) {
+		s := servers[rnd.IntN(len(servers))]
 		s.Pause()
-		time.Sleep(d.between(10*time.Millisecond, 500*time.Millisecond))
+		time.Sleep(rnd.between(10*time.Millisecond, 500*time.Millisecond))
 		s.Resume()
 	}}
 }
 
 func startCluster(t testing.TB) deployment {
 	c := redisserver.StartCluster(t, 3, 1)
-	other := func(t testing.TB, d rng, key string) *redisserver.Server {
+	other := func(t testing.TB, rnd rng, key string) *redisserver.Server {
 		owner := c.Primary(t, key)
 		primaries := slices.DeleteFunc(c.Nodes(), func(s *redisserver.Server) bool { return s == owner || !isPrimary(t, s) })
-		return primaries[d.IntN(len(primaries))]
+		return primaries[rnd.IntN(len(primaries))]
 	}
 	return deployment{
-		kind: "cluster", addrs: addrsOf(c.Nodes()), servers: c.Nodes(), replica: true,
+		kind: "cluster", addrs: addrsOf(c.Nodes()), servers: c.Nodes(), canFailOver: true,
 		faults: append([]serverFault{
 			pauseFault(c.Nodes()...),
-			{"a slot moves", harmless, func(t testing.TB, d rng, names []string) {
-				key := randomKey(d, names)
-				m := c.BeginMigration(t, key, other(t, d, key))
-				time.Sleep(d.between(time.Millisecond, 300*time.Millisecond))
+			{"a slot moves", harmless, func(t testing.TB, rnd rng, names []string) {
+				key := randomKey(rnd, names)
+				m := c.BeginMigration(t, key, other(t, rnd, key))
+				time.Sleep(rnd.between(time.Millisecond, 300*time.Millisecond))
 				m.Finish(t)
 			}},
-			{"a replica takes over", failsOver, func(t testing.TB, d rng, names []string) { c.Failover(t, randomKey(d, names)) }},
-		}, longOnly(serverFault{"a primary is lost", losesLocks, func(t testing.TB, d rng, names []string) {
-			key := randomKey(d, names)
+			{"a replica takes over", failsOver, func(t testing.TB, rnd rng, names []string) { c.Failover(t, randomKey(rnd, names)) }},
+		}, longOnly(serverFault{"a primary is lost", losesLocks, func(t testing.TB, rnd rng, names []string) {
+			key := randomKey(rnd, names)
 			primary := c.Primary(t, key)
 			primary.Kill()
 			c.WaitForPrimary(t, key, primary, settleTimeout)
@@ -111,7 +111,7 @@ func startCluster(t testing.TB) deployment {
 func startSentinel(t testing.TB) deployment {
 	s := redisserver.StartSentinel(t, 1)
 	return deployment{
-		kind: "sentinel", addrs: addrsOf(s.Sentinels()), servers: s.Servers(), replica: true,
+		kind: "sentinel", addrs: addrsOf(s.Sentinels()), servers: s.Servers(), canFailOver: true,
 		faults: append([]serverFault{
 			pauseFault(s.Servers()...),
 			{"a replica takes over", losesLocks, func(t testing.TB, _ rng, _ []string) { s.Failover(t); s.WaitReady(t, settleTimeout) }},
@@ -133,19 +133,19 @@ func startSentinel(t testing.TB) deployment {
 
 func startQuorum(t testing.TB) deployment {
 	servers := redisserver.StartMany(t, 3)
-	one := func(d rng) *redisserver.Server { return servers[d.IntN(len(servers))] }
+	one := func(rnd rng) *redisserver.Server { return servers[rnd.IntN(len(servers))] }
 	return deployment{
 		kind: "quorum", addrs: addrsOf(servers), servers: servers,
 		faults: []serverFault{
 			pauseFault(servers...),
-			{"delayed restart without data", harmless, func(_ testing.TB, d rng, _ []string) {
-				s := one(d)
+			{"delayed restart without data", harmless, func(_ testing.TB, rnd rng, _ []string) {
+				s := one(rnd)
 				s.Kill()
 				time.Sleep(maxLease)
 				s.Restart()
 			}},
-			{"a server loses its data", losesLocks, func(_ testing.TB, d rng, _ []string) { one(d).Restart() }},
-			{"scripts flushed", harmless, func(t testing.TB, d rng, _ []string) { one(d).Do(t, "script", "flush") }},
+			{"a server loses its data", losesLocks, func(_ testing.TB, rnd rng, _ []string) { one(rnd).Restart() }},
+			{"scripts flushed", harmless, func(t testing.TB, rnd rng, _ []string) { one(rnd).Do(t, "script", "flush") }},
 		},
 	}
 }
@@ -158,7 +158,7 @@ func addrsOf(servers []*redisserver.Server) (addrs []string) {
 }
 
 // randomKey returns the key of a random lock in names.
-func randomKey(d rng, names []string) string { return "lock:" + names[d.IntN(len(names))] }
+func randomKey(rnd rng, names []string) string { return "lock:" + names[rnd.IntN(len(names))] }
 
 func isPrimary(t testing.TB, s *redisserver.Server) bool {
 	return infoField(t, s, "replication", "role") == "master"
@@ -175,7 +175,7 @@ func infoField(t testing.TB, s *redisserver.Server, section, field string) strin
 // lineage returns the address and replication ID of each primary. The result
 // changes on every failover, including one caused by a busy machine.
 func (d deployment) lineage(t testing.TB) (all string) {
-	if !d.replica {
+	if !d.canFailOver {
 		return ""
 	}
 	for _, s := range d.servers {
@@ -190,16 +190,16 @@ func (d deployment) lineage(t testing.TB) (all string) {
 // done.
 type networkFault struct {
 	what   string
-	inject func(ctx context.Context, d rng, p *process, relays []*redisserver.Relay)
+	inject func(ctx context.Context, rnd rng, p *process, relays []*redisserver.Relay)
 }
 
 var scripts = redisserver.Command("eval", "evalsha")
 
 // networkFaults apply to every deployment. Each lasts at most twice maxLease.
 var networkFaults = []networkFault{
-	{"client stopped", func(ctx context.Context, d rng, p *process, _ []*redisserver.Relay) {
+	{"client stopped", func(ctx context.Context, rnd rng, p *process, _ []*redisserver.Relay) {
 		p.Pause()
-		sustainFault(ctx, d)
+		sustainFault(ctx, rnd)
 		p.Resume()
 	}},
 	{"connections cut", func(_ context.Context, _ rng, _ *process, relays []*redisserver.Relay) {
@@ -207,27 +207,29 @@ var networkFaults = []networkFault{
 			r.Cut()
 		}
 	}},
-	{"silence", func(ctx context.Context, d rng, _ *process, relays []*redisserver.Relay) {
+	{"silence", func(ctx context.Context, rnd rng, _ *process, relays []*redisserver.Relay) {
 		for _, r := range relays {
 			r.BlackHole(true)
 			defer r.BlackHole(false)
 		}
-		sustainFault(ctx, d)
+		sustainFault(ctx, rnd)
 	}},
-	{"delay", func(ctx context.Context, d rng, _ *process, relays []*redisserver.Relay) {
-		delay := d.between(time.Millisecond, 200*time.Millisecond)
+	{"delay", func(ctx context.Context, rnd rng, _ *process, relays []*redisserver.Relay) {
+		delay := rnd.between(time.Millisecond, 200*time.Millisecond)
 		for _, r := range relays {
 			r.Delay(delay)
 			defer r.Delay(0)
 		}
-		sustainFault(ctx, d)
+		sustainFault(ctx, rnd)
 	}},
 	{"replies swallowed", onNextScript(redisserver.SwallowReply)},
 	{"replies dropped", onNextScript(redisserver.DropReply)},
 	{"requests dropped", onNextScript(redisserver.DropRequest)},
 }
 
-func sustainFault(ctx context.Context, d rng) { pause(ctx, d.between(10*time.Millisecond, 2*maxLease)) }
+func sustainFault(ctx context.Context, rnd rng) {
+	pause(ctx, rnd.between(10*time.Millisecond, 2*maxLease))
+}
 
 // onNextScript returns a fault that applies action to the next script through
 // each relay.

@@ -18,9 +18,9 @@ const (
 	done    kind = "done" // the client has finished a job
 
 	// These occur only in rounds without faults.
-	queued kind = "queued" // the acquisition with this value was seen in the queue
-	occupy kind = "occupy" // spans the time in which a call may have a permit
-	census kind = "census" // the value is the number of holders
+	queued      kind = "queued"      // the acquisition with this value was seen in the queue
+	occupy      kind = "occupy"      // the interval during which a call may hold a permit
+	holderCount kind = "holderCount" // the value is the number of holders
 )
 
 // A mode says how a lock is held. The zero mode is exclusive.
@@ -31,7 +31,7 @@ type mode struct {
 
 var semaphore = mode{Shared: true, Limit: 2}
 
-// admits reports whether m may be granted beside that many shared holders.
+// admits reports whether m is compatible with that many shared holders.
 func (m mode) admits(holders int) bool {
 	return holders == 0 || m.Shared && (m.Limit == 0 || holders < m.Limit)
 }

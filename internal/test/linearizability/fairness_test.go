@@ -15,8 +15,8 @@ import (
 // of calls. They have no time limits that a busy machine could miss.
 
 const (
-	steadyLease = 10 * time.Minute // never expires in a round
-	dyingLease  = 50 * time.Millisecond
+	steadyLease   = 10 * time.Minute // never expires in a round
+	expiringLease = 50 * time.Millisecond
 )
 
 func (w *worker) steadySection(ctx context.Context) {
@@ -48,8 +48,8 @@ func (w *worker) readOrWrite(ctx context.Context, name string) {
 	}
 }
 
-// tryPermit tries for a permit, and either renews and releases it or lets it
-// expire. If the outcome is uncertain, the occupation is never ended.
+// tryPermit tries to acquire a permit, and either renews and releases it or
+// lets it expire. If the outcome is unknown, the occupy operation stays open.
 func (w *worker) tryPermit(name string) {
 	ctx := context.Background()
 	if w.rng.chance(50) {
@@ -57,7 +57,7 @@ func (w *worker) tryPermit(name string) {
 	}
 	ttl := steadyLease
 	if w.rng.chance(20) {
-		ttl = dyingLease
+		ttl = expiringLease
 	}
 	op := w.journal.begin(event{Kind: occupy, Name: name})
 	h, err := w.acquire(ctx, false, event{Name: name, Mode: semaphore}, ttl)
@@ -66,7 +66,7 @@ func (w *worker) tryPermit(name string) {
 	case errors.Is(err, redislock.ErrNotAcquired):
 		op.Refused, err = true, nil
 	case err != nil:
-	case ttl == dyingLease:
+	case ttl == expiringLease:
 		time.Sleep(ttl + 5*time.Millisecond)
 	default:
 		time.Sleep(10 * time.Millisecond)
@@ -80,7 +80,7 @@ func (w *worker) tryPermit(name string) {
 }
 
 func (w *worker) countHolders(ctx context.Context, name string) {
-	op := w.journal.begin(event{Kind: census, Name: name})
+	op := w.journal.begin(event{Kind: holderCount, Name: name})
 	if info, err := w.locker.Inspect(ctx, name); err == nil {
 		op.Value = int64(info.Holders)
 		w.journal.end(op)
@@ -115,7 +115,7 @@ func checkQueueOrder(ops []operation) *violation {
 // had been released or had expired.
 func checkPermitsReturn(ops []operation) *violation {
 	occupations := only(ops, occupy)
-	for _, c := range only(ops, census) {
+	for _, c := range only(ops, holderCount) {
 		var possible int64
 		for _, o := range occupations {
 			if !o.refused && o.call <= c.end && c.call <= o.end {
@@ -123,7 +123,7 @@ func checkPermitsReturn(ops []operation) *violation {
 			}
 		}
 		if c.value > possible {
-			return &violation{fmt.Sprintf("the server counted %d holders, but only %d leases can have been running", c.value, possible), c.call}
+			return &violation{fmt.Sprintf("the server counted %d holders, but only %d leases could have been active", c.value, possible), c.call}
 		}
 	}
 	return nil

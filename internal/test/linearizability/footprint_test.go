@@ -61,10 +61,10 @@ func (c *campaign) checkNoLeak(before footprint, p *process) {
 // dominate the run time.
 func (c *campaign) checkUniqueNames(names int) {
 	p := startProcess(c.t, c.config, func(event) {})
-	p.send(job{Once: names / 100})
+	p.send(job{Unique: names / 100})
 	c.report(p, settleTimeout)
 	before, began := c.footprint(p), time.Now()
-	p.send(job{Once: names})
+	p.send(job{Unique: names})
 	c.report(p, time.Hour)
 	c.t.Logf("%d names used once in %s", names, time.Since(began))
 	c.checkNoLeak(before, p)

@@ -20,8 +20,8 @@ type handle interface {
 
 // Deliberate bugs that the rules must detect.
 const (
-	faultIgnoresExpiry = "ignores lease expiry"
-	faultDeletes       = "releases without checking the token"
+	bugIgnoresExpiry = "ignores lease expiry"
+	bugDeletes       = "releases without checking the token"
 )
 
 // lock acquires a lock, blocking only if wait is set.
@@ -34,10 +34,10 @@ func (c *client) lock(ctx context.Context, wait bool, name string, ttl time.Dura
 	if err != nil {
 		return nil, err
 	}
-	switch c.config.Fault {
-	case faultIgnoresExpiry:
+	switch c.config.Bug {
+	case bugIgnoresExpiry:
 		return neverExpiring{lock}, nil
-	case faultDeletes:
+	case bugDeletes:
 		return deleting{lock, c.redis}, nil
 	}
 	return lock, nil

@@ -80,21 +80,21 @@ func TestSharedLocksAreFair(t *testing.T) {
 	t.Parallel()
 	_, round, seed := settings(t)
 	h := newCampaign(t, startPlain(t), "").steadyRound(seed, round/6)
-	t.Logf("%d acquisitions, %d waiters seen, %d counts of holders", h.count(acquire, false), h.count(queued, false), h.count(census, false))
+	t.Logf("%d acquisitions, %d waiters seen, %d counts of holders", h.count(acquire, false), h.count(queued, false), h.count(holderCount, false))
 	require.Empty(t, h.check())
 }
 
 // The workload exposes deliberately broken locks and the rules detect them.
 // Detecting an unconditional delete is slow, so only long runs try it.
 func TestBrokenLocksAreFound(t *testing.T) {
-	faults := []string{faultIgnoresExpiry}
+	bugs := []string{bugIgnoresExpiry}
 	if isLong() {
-		faults = append(faults, faultDeletes)
+		bugs = append(bugs, bugDeletes)
 	}
-	for _, fault := range faults {
-		t.Run(fault, func(t *testing.T) {
+	for _, bug := range bugs {
+		t.Run(bug, func(t *testing.T) {
 			t.Parallel()
-			c := newCampaign(t, startSingle(t), fault)
+			c := newCampaign(t, startSingle(t), bug)
 			var found []string
 			for began, seed := time.Now(), uint64(1); len(found) == 0 && time.Since(began) < settleTimeout; seed++ {
 				found = c.round(seed, time.Second).check()

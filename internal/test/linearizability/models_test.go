@@ -18,8 +18,8 @@ type lockState struct {
 	holders        int   // handles that will be seen valid again
 }
 
-// lockModel grants a lock only if it fits beside the current holders. A valid
-// handle is a read, which must find that no conflicting grant has followed.
+// lockModel allows a grant only if it is compatible with the current holders.
+// Observing a valid handle is a read, which fails after a conflicting grant.
 // Concurrent readers may get their fences in either order.
 var lockModel = porcupine.Model{
 	Init: func() any { return lockState{} },
@@ -61,14 +61,14 @@ type registerState struct{ fence, value int64 }
 var registerModel = porcupine.Model{
 	Init: func() any { return registerState{} },
 	Step: func(state, input, _ any) (bool, any) {
-		c, o, isCutOff := state.(registerState), input.(operation), input.(operation).end == never
+		c, o, pending := state.(registerState), input.(operation), input.(operation).end == never
 		if isStale := o.fence < c.fence; isStale || o.refused {
-			return isStale && (o.refused || isCutOff), c
+			return isStale && (o.refused || pending), c
 		}
 		if o.kind == read {
-			return o.value == c.value || isCutOff, registerState{o.fence, c.value}
+			return o.value == c.value || pending, registerState{o.fence, c.value}
 		}
-		return o.value == c.value+1 || isCutOff, registerState{o.fence, o.value}
+		return o.value == c.value+1 || pending, registerState{o.fence, o.value}
 	},
 }
 

@@ -12,10 +12,10 @@ type rng struct{ *rand.Rand }
 func newRNG(seed uint64, part int) rng { return rng{rand.New(rand.NewPCG(seed, uint64(part)))} }
 
 // chance returns true with a probability of n percent.
-func (d rng) chance(n int) bool { return d.IntN(100) < n }
+func (r rng) chance(n int) bool { return r.IntN(100) < n }
 
 // between returns a log-uniform duration, so that 1ms to 10ms is as likely as
 // 100ms to 1s.
-func (d rng) between(least, most time.Duration) time.Duration {
-	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), d.Float64()))
+func (r rng) between(least, most time.Duration) time.Duration {
+	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), r.Float64()))
 }

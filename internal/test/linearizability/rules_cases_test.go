@@ -27,8 +27,8 @@ func used(k kind, grant, value, call, end int64) operation {
 	return operation{kind: k, name: "a", fence: fenceAt(grant), value: value, call: at(call), end: at(end)}
 }
 
-func refused(o operation) operation { o.refused = true; return o }
-func cutOff(o operation) operation  { o.end = never; return o }
+func refused(o operation) operation    { o.refused = true; return o }
+func unfinished(o operation) operation { o.end = never; return o }
 
 func reader(o operation) operation { o.Shared = true; return o }
 func permit(o operation) operation { o.mode = semaphore; return o }
@@ -39,7 +39,7 @@ var good = []operation{
 	acquired(0, 1, 2), aliveAt(1, 3), used(read, 1, 0, 4, 5), used(write, 1, 1, 6, 7), aliveAt(1, 8),
 	acquired(1, 10, 11), aliveAt(10, 12), used(read, 10, 1, 13, 14), aliveAt(10, 19),
 	acquired(15, 20, 21), aliveAt(20, 22), used(read, 20, 1, 22, 24), refused(used(write, 10, 2, 23, 25)),
-	cutOff(used(write, 20, 2, 26, 0)),
+	unfinished(used(write, 20, 2, 26, 0)),
 }
 
 func TestRulesAcceptValidHistory(t *testing.T) {

@@ -41,9 +41,9 @@ func only(ops []operation, kinds ...kind) (some []operation) {
 	return some
 }
 
-// checkExclusion checks that each grant fits beside the handles that were still
-// valid after it. A fencing token is an upper bound on the time of its grant, in
-// microseconds.
+// checkExclusion checks that each grant is compatible with the handles that
+// were still valid after it. A fencing token is an upper bound on the time of
+// its grant, in microseconds.
 func checkExclusion(ops []operation) *violation {
 	aliveAt := make(map[int64]int64) // last time seen valid, by fence
 	for _, o := range only(ops, alive) {

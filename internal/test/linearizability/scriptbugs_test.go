@@ -26,7 +26,7 @@ var scriptBugs = map[string]scriptBug{
 	"a renewal keeps a dead holder alive": {
 		"extend.lua", "then set_lease(token, ttl)",
 		"then for _, t in ipairs(redis.call('ZRANGE', KEYS[4], 0, -1)) do set_lease(t, ttl) end",
-		"leases can have been running",
+		"leases could have been active",
 	},
 	"a reader passes a writer": {
 		"acquire.lua", "then serve(holders, retention, own)", "then own.place = 1 serve(holders, retention, own)",

@@ -64,7 +64,7 @@ func (w *worker) section(ctx context.Context) {
 }
 
 // target picks a name and a mode. The first name is a read-write lock and the
-// second a semaphore with occasional writers, unless a quorum rules that out.
+// second a semaphore with occasional writers. A quorum has no semaphores.
 func (w *worker) target() (string, mode) {
 	switch i := w.rng.IntN(len(w.names)); {
 	case i > 1 || w.rng.chance(25):
@@ -86,7 +86,7 @@ func (w *worker) take(ctx context.Context, wait bool, name string, m mode, ttl t
 	return w.acquire(ctx, wait, event{Name: name, Mode: m}, ttl, opts...)
 }
 
-// acquire makes and records the attempt. A failed one records no result.
+// acquire runs and records one attempt. If it fails, it records only the start.
 func (w *worker) acquire(ctx context.Context, wait bool, attempt event, ttl time.Duration, opts ...redislock.AcquireOption) (handle, error) {
 	if m := attempt.Mode; m.Limit > 0 {
 		opts = append(opts, redislock.WithLimit(m.Limit))
