@@ -44,7 +44,7 @@ var (
 // rejects additional patterns.
 func aclRules(without ...string) []string {
 	all := slices.Concat([]string{"resetchannels"}, aclKeys, aclCommands, aclPush, []string{aclLeaveQueue, aclNotifyMinHold, aclNotifyRemoval, aclPing})
-	return slices.DeleteFunc(all, func(right string) bool { return slices.Contains(without, right) })
+	return slices.DeleteFunc(all, func(rule string) bool { return slices.Contains(without, rule) })
 }
 
 // user creates an ACL user with only these rules and returns a Locker that
@@ -179,7 +179,7 @@ func TestServerACLOfLastReleaseSuffices(t *testing.T) {
 	r := newRig(t)
 	check := func(t *testing.T, lk, other *redislock.Locker) {
 		require.NoError(t, r.exercise(t, lk, other, "a"))
-		require.NoError(t, r.exercise(t, lk, other, "{tagged}"), "key and fence are lock:{tagged}…")
+		require.NoError(t, r.exercise(t, lk, other, "{tagged}"), "name with a hash tag")
 		assert.Empty(t, r.value(t, "a"))
 		assert.True(t, r.grantIsPushed(t, lk, other, "b", func() bool { return r.queued("b") > 0 }))
 		assert.Empty(t, r.log.matching("polling"))

@@ -16,25 +16,25 @@ import (
 	"github.com/redislock/redislock"
 )
 
-// countingDials returns a client option that counts dials in made.
-func countingDials(made *atomic.Int32) func(*redis.Options) {
+// countingDials returns a client option that counts new connections.
+func countingDials(dials *atomic.Int32) func(*redis.Options) {
 	return func(o *redis.Options) {
 		dial := redis.NewDialer(o)
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			made.Add(1)
+			dials.Add(1)
 			return dial(ctx, network, addr)
 		}
 	}
 }
 
-// Short stalls under load fail no section and close no connection.
+// Short stalls under load cause neither errors nor reconnects.
 func TestServerShortStallsCauseNoChurn(t *testing.T) {
 	const goroutines, stalls = 16, 5
 	for _, stall := range []time.Duration{30 * time.Millisecond, 60 * time.Millisecond, 200 * time.Millisecond} {
 		t.Run(stall.String(), func(t *testing.T) {
 			r := newRig(t)
-			var made, cycles atomic.Int32
-			lk := r.lockerWith(r.server.Client(t, contextTimeouts, countingDials(&made)))
+			var dials, cycles atomic.Int32
+			lk := r.lockerWith(r.server.Client(t, contextTimeouts, countingDials(&dials)))
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var stopped atomic.Bool
@@ -56,17 +56,17 @@ func TestServerShortStallsCauseNoChurn(t *testing.T) {
 				until := cycles.Load() + n
 				return eventually(10*time.Second, func() bool { return cycles.Load() >= until })
 			}
-			require.True(t, ran(1000), "warm")
-			before := made.Load()
+			require.True(t, ran(1000), "no progress during warm-up")
+			before := dials.Load()
 			for range stalls {
 				r.server.Do(t, "DEBUG", "SLEEP", stall.Seconds())
 				require.True(t, ran(200), "no progress after the stall")
 			}
 			stopped.Store(true)
 			work.Wait()
-			t.Logf("%d connections before, %d more for %d stalls; %d sections", before, made.Load()-before, stalls, cycles.Load())
+			t.Logf("%d connections before, %d more for %d stalls; %d sections", before, dials.Load()-before, stalls, cycles.Load())
 			// The first stall grows the pool by two connections every 25 ms.
-			assert.LessOrEqual(t, int(made.Load()-before), 2*int(stall/(25*time.Millisecond)+1)+2)
+			assert.LessOrEqual(t, int(dials.Load()-before), 2*int(stall/(25*time.Millisecond)+1)+2)
 			r.awaitNoLocks(t)
 		})
 	}

@@ -31,10 +31,10 @@ func holdAll(t *testing.T, lk *redislock.Locker, n int) []*redislock.Lock {
 	return locks
 }
 
-// waitForAll starts a waiter for each of n names and returns once all have
+// startWaiters starts a waiter for each of n names and returns once all have
 // tickets. It starts them in groups so that their first attempts do not time
 // out.
-func waitForAll(ctx context.Context, t *testing.T, lk *redislock.Locker, n int, tickets func() int) (returned *sync.WaitGroup, locks []*redislock.Lock) {
+func startWaiters(ctx context.Context, t *testing.T, lk *redislock.Locker, n int, tickets func() int) (returned *sync.WaitGroup, locks []*redislock.Lock) {
 	t.Helper()
 	returned, locks = &sync.WaitGroup{}, make([]*redislock.Lock, n)
 	for i := range n {
@@ -124,7 +124,7 @@ func TestServerMassCancellationLeavesNoTickets(t *testing.T) {
 	r.relay.Delay(30 * time.Millisecond)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	returned, acquired := waitForAll(ctx, t, r.slowPoller(t), names, keyCounter(r.direct, "*:queue"))
+	returned, acquired := startWaiters(ctx, t, r.slowPoller(t), names, keyCounter(r.direct, "*:queue"))
 	cancel()
 	returned.Wait()
 	for _, lock := range acquired {
@@ -146,7 +146,7 @@ func TestServerGrantsToCanceledWaitersAreReleased(t *testing.T) {
 	r.relay.Delay(30 * time.Millisecond)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	returned, acquired := waitForAll(ctx, t, r.slowPoller(t), names, keyCounter(r.direct, "*:queue"))
+	returned, acquired := startWaiters(ctx, t, r.slowPoller(t), names, keyCounter(r.direct, "*:queue"))
 	time.AfterFunc(100*time.Millisecond, cancel)
 	releaseAll(t, locks)
 	returned.Wait()
@@ -208,7 +208,7 @@ func TestServerClusterStalledNodeDoesNotBlockCleanup(t *testing.T) {
 		}
 		return n
 	}
-	returned, _ := waitForAll(ctx, t, c.slowPoller(t), names, tickets)
+	returned, _ := startWaiters(ctx, t, c.slowPoller(t), names, tickets)
 	require.Positive(t, keyCounter(nodes[0], "*:queue")())
 	silent := c.Nodes()[0]
 	silent.Pause()

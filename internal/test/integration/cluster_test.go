@@ -235,7 +235,7 @@ func TestServerClusterKeysOfALockShareASlot(t *testing.T) {
 
 	t.Run("every method", func(t *testing.T) { c.everyMethod(t) })
 	t.Run("handoff on every node", func(t *testing.T) { c.handoffOnEveryNode(t) })
-	t.Run("one subscription for each node", func(t *testing.T) { c.oneSubscriptionEach(t) })
+	t.Run("one subscription for each node", func(t *testing.T) { c.oneSubscriptionPerNode(t) })
 	t.Run("a turn costs one request", func(t *testing.T) { c.turns(t) })
 	t.Run("scripts flushed", func(t *testing.T) { c.flushedScripts(t) })
 	t.Run("replicas run no scripts", func(t *testing.T) { c.readOnlyClients(t) })
@@ -297,7 +297,7 @@ func (c *clusterRig) handoffOnEveryNode(t *testing.T) {
 	wg.Wait()
 }
 
-func (c *clusterRig) oneSubscriptionEach(t *testing.T) {
+func (c *clusterRig) oneSubscriptionPerNode(t *testing.T) {
 	const names = 30
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -428,13 +428,13 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 		"slot moves":      func(t testing.TB, key string) { c.MoveSlot(t, key, c.otherPrimaries(t, key)[0]) },
 		"manual failover": func(t testing.TB, key string) { c.Failover(t, key) },
 	} {
-		t.Run(change, func(t *testing.T) { c.moveWhileWaitedFor(t, move) })
+		t.Run(change, func(t *testing.T) { c.moveWithWaiters(t, move) })
 		t.Run(change+" under load", func(t *testing.T) { c.moveUnderLoad(t, move) })
 	}
 	t.Run("manual failover with replica reads", func(t *testing.T) {
 		c.options = []func(*redis.ClusterOptions){func(o *redis.ClusterOptions) { o.RouteRandomly = true }}
 		defer func() { c.options = nil }()
-		c.moveWhileWaitedFor(t, func(t testing.TB, key string) { c.Failover(t, key) })
+		c.moveWithWaiters(t, func(t testing.TB, key string) { c.Failover(t, key) })
 	})
 	assert.Empty(t, c.log.matching("lock lost"))
 	assert.Empty(t, c.log.matching("nothing to release"))
@@ -445,7 +445,7 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 
 // Atomic slot migration, where supported, preserves locks, queues and fence
 // keys.
-func TestServerClusterSlotMovesAtOnce(t *testing.T) {
+func TestServerClusterAtomicSlotMigration(t *testing.T) {
 	t.Parallel()
 	c := newClusterRig(t)
 	if !c.MoveSlotAtomically(t, "probe", c.otherPrimaries(t, "probe")[0]) {
@@ -454,11 +454,11 @@ func TestServerClusterSlotMovesAtOnce(t *testing.T) {
 	move := func(t testing.TB, key string) {
 		require.True(t, c.MoveSlotAtomically(t, key, c.otherPrimaries(t, key)[0]))
 	}
-	t.Run("with waiters", func(t *testing.T) { c.moveWhileWaitedFor(t, move) })
+	t.Run("with waiters", func(t *testing.T) { c.moveWithWaiters(t, move) })
 	t.Run("under load", func(t *testing.T) { c.moveUnderLoad(t, move) })
 }
 
-func (c *clusterRig) moveWhileWaitedFor(t *testing.T, move func(t testing.TB, key string)) {
+func (c *clusterRig) moveWithWaiters(t *testing.T, move func(t testing.TB, key string)) {
 	const ttl = 3 * time.Second
 	ctx, name := t.Context(), "moved "+t.Name()
 	holders, others := c.slowPoller(t), []*redislock.Locker{c.slowPoller(t), c.slowPoller(t)}
@@ -663,20 +663,20 @@ type lossyClient struct {
 	after func()
 }
 
-func (f *lossyClient) Process(ctx context.Context, cmd redis.Cmder) error {
-	err := f.Client.Process(ctx, cmd)
+func (c *lossyClient) Process(ctx context.Context, cmd redis.Cmder) error {
+	err := c.Client.Process(ctx, cmd)
 	var args []string
 	for _, arg := range cmd.Args() {
 		args = append(args, fmt.Sprint(arg))
 	}
-	if !f.match(args) {
+	if !c.match(args) {
 		return err
 	}
-	switch n := f.n.Add(-1); {
+	switch n := c.n.Add(-1); {
 	case n < 0:
 		return err
 	case n == 0:
-		f.after()
+		c.after()
 	}
 	cmd.SetErr(io.EOF)
 	return io.EOF
@@ -713,17 +713,17 @@ func (c *clusterRig) removalDuringMigration(t *testing.T) {
 		for _, k := range moved {
 			m.MoveKeys(t, keysOf(revoked.Name())[k], keysOf(broken.Name())[k])
 		}
-		had, err := operator.Revoke(ctx, revoked.Name())
+		previous, err := operator.Revoke(ctx, revoked.Name())
 		require.NoError(t, err)
-		assert.Equal(t, "me", had.Metadata)
+		assert.Equal(t, "me", previous.Metadata)
 		info, err := operator.Inspect(ctx, revoked.Name())
 		require.NoError(t, err)
 		assert.True(t, info.Revoked)
 		require.ErrorIs(t, revoked.Extend(ctx, time.Minute), redislock.ErrNotHeld)
 		require.ErrorIs(t, revoked.Err(), redislock.ErrLost)
-		had, err = operator.Break(ctx, broken.Name())
+		previous, err = operator.Break(ctx, broken.Name())
 		require.NoError(t, err)
-		assert.Equal(t, "me", had.Metadata)
+		assert.Equal(t, "me", previous.Metadata)
 		require.ErrorIs(t, broken.Release(ctx), redislock.ErrNotHeld)
 		c.awaitFree(t, revoked.Name())
 		c.awaitFree(t, broken.Name())
@@ -963,7 +963,7 @@ func checkFencing(t *testing.T, first *redislock.Lock, b *redislock.Locker, r *r
 
 // A ticket names a per-node inbox. After a migration, the new ticket must
 // replace the one that names the old inbox.
-func TestServerClusterWaiterHasOneTicketAfterItsSlotHasMoved(t *testing.T) {
+func TestServerClusterWaiterHasOneTicketAfterSlotMove(t *testing.T) {
 	t.Parallel()
 	c := redisserver.StartCluster(t, 3, 0)
 	client := c.Client(t)

@@ -40,7 +40,7 @@ var contextHandling = map[string]func(*redis.Options){
 // uses its own lock name, starting with prefix.
 func methodsOf(t *testing.T, lk *redislock.Locker, prefix string) map[string]func(context.Context) error {
 	held := func(name string) *redislock.Lock { return hold(t, lk, prefix+name, time.Minute) }
-	extended, asked, released, resumed := held("Extend"), held("TTL"), held("Release"), held("Resume")
+	extended, queried, released, resumed := held("Extend"), held("TTL"), held("Release"), held("Resume")
 	return map[string]func(context.Context) error{
 		"Acquire": func(ctx context.Context) error {
 			_, err := lk.Acquire(ctx, prefix+"Acquire", time.Minute)
@@ -62,7 +62,7 @@ func methodsOf(t *testing.T, lk *redislock.Locker, prefix string) map[string]fun
 		},
 		"Inspect": func(ctx context.Context) error { _, err := lk.Inspect(ctx, prefix); return err },
 		"Extend":  func(ctx context.Context) error { return extended.Extend(ctx, time.Minute) },
-		"TTL":     func(ctx context.Context) error { _, err := asked.TTL(ctx); return err },
+		"TTL":     func(ctx context.Context) error { _, err := queried.TTL(ctx); return err },
 		"Release": released.Release,
 	}
 }
@@ -261,7 +261,7 @@ var earlyExits = map[string]func(ctx context.Context, cancel context.CancelFunc,
 	"fn fails": func(ctx context.Context, _ context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
 		return with(ctx, func(context.Context, *redislock.Lock) error { return errCallback })
 	},
-	"ctx is cancelled": func(ctx context.Context, cancel context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
+	"ctx is canceled": func(ctx context.Context, cancel context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
 		return with(ctx, func(held context.Context, _ *redislock.Lock) error {
 			cancel()
 			<-held.Done()
@@ -286,9 +286,9 @@ var earlyExits = map[string]func(ctx context.Context, cancel context.CancelFunc,
 func TestServerWithLockReleasesOnEveryExit(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	for leave, run := range earlyExits {
+	for exit, run := range earlyExits {
 		for handling, options := range contextHandling {
-			t.Run(leave+"/"+handling, func(t *testing.T) {
+			t.Run(exit+"/"+handling, func(t *testing.T) {
 				name := t.Name()
 				lk := r.locker(t, options)
 				ctx, cancel := context.WithCancel(t.Context())
@@ -310,12 +310,12 @@ func TestServerWithLockReleasesInBackground(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	r := newRig(t)
-	for leave, run := range earlyExits {
-		if leave == "fn fails" {
+	for exit, run := range earlyExits {
+		if exit == "fn fails" {
 			continue // WithLock waits for this release
 		}
 		for handling, options := range contextHandling {
-			t.Run(leave+"/"+handling, func(t *testing.T) {
+			t.Run(exit+"/"+handling, func(t *testing.T) {
 				name := t.Name()
 				lk := r.locker(t, options)
 				ctx, cancel := context.WithCancel(t.Context())
@@ -343,8 +343,8 @@ func TestServerWithLockReleasesInBackground(t *testing.T) {
 func TestServerWithLockReleasesAfterOutage(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	for leave, run := range earlyExits {
-		t.Run(leave, func(t *testing.T) {
+	for exit, run := range earlyExits {
+		t.Run(exit, func(t *testing.T) {
 			name, lk := t.Name(), r.locker(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

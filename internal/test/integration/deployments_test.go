@@ -25,10 +25,10 @@ func forEachDeployment(t *testing.T, test func(t *testing.T, locker func(...redi
 	})
 	t.Run("replicas", func(t *testing.T) {
 		t.Parallel()
-		f := newReplicaRig(t, 1)
+		r := newReplicaRig(t, 1)
 		test(t, func(opts ...redislock.Option) *redislock.Locker {
-			return f.lockerWith(f.relay.Client(t), append(opts, redislock.WithReplicas(1, soon))...)
-		}, f.log)
+			return r.lockerWith(r.relay.Client(t), append(opts, redislock.WithReplicas(1, soon))...)
+		}, r.log)
 	})
 	t.Run("quorum", func(t *testing.T) {
 		t.Parallel()

@@ -116,12 +116,12 @@ func TestServerInteroperatesWithOtherLibraries(t *testing.T) {
 			r.awaitFree(t, "b", soon)
 		})
 	}
-	t.Run("theirs can release and adopt ours by its token", func(t *testing.T) {
+	t.Run("theirs can release ours by its token", func(t *testing.T) {
 		lock := hold(t, lk, "c", time.Minute)
 		require.Equal(t, int64(1), deleteIf.Run(ctx, r.direct, []string{keyOf("c")}, lock.Token()).Val())
 		require.ErrorIs(t, lock.Release(ctx), redislock.ErrNotHeld)
 	})
-	t.Run("ours adopts theirs by its token", func(t *testing.T) {
+	t.Run("ours resumes theirs by its token", func(t *testing.T) {
 		require.True(t, theirs("d", time.Minute))
 		lock, err := lk.Resume(ctx, "d", "theirs", 2*time.Minute)
 		require.NoError(t, err)
@@ -171,7 +171,7 @@ func (h *hammer) section(t *testing.T, fence int64) {
 
 func (h *hammer) foreignClient(ctx context.Context, t *testing.T, c *redis.Client) {
 	for i := 0; ctx.Err() == nil; i++ {
-		token := fmt.Sprint("stranger", i)
+		token := fmt.Sprint("foreign", i)
 		drain := i%50 == 49
 		if drain {
 			h.gate.Lock()
@@ -237,7 +237,7 @@ func TestServerMutualExclusionHoldsUnderChaos(t *testing.T) {
 			wg.Go(func() { h.goroutine(ctx, t, lk, i) })
 		}
 	}
-	wg.Go(func() { h.foreignClient(ctx, t, r.server.Client(t, named("stranger"))) })
+	wg.Go(func() { h.foreignClient(ctx, t, r.server.Client(t, named("foreign"))) })
 	busy := func() bool { // a busy machine may need longer
 		return time.Now().Before(minEnd) || h.counted.Load() <= sections || h.foreign.Load() == 0
 	}
@@ -274,7 +274,7 @@ func (r *rig) killOne(t *testing.T) int {
 	ctx := context.Background()
 	var ids []string
 	for line := range strings.Lines(r.direct.ClientList(ctx).Val()) {
-		if id, _, ok := strings.Cut(strings.TrimPrefix(line, "id="), " "); ok && !strings.Contains(line, "name=stranger") && !strings.Contains(line, "cmd=client") {
+		if id, _, ok := strings.Cut(strings.TrimPrefix(line, "id="), " "); ok && !strings.Contains(line, "name=foreign") && !strings.Contains(line, "cmd=client") {
 			ids = append(ids, id)
 		}
 	}

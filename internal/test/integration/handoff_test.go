@@ -78,7 +78,7 @@ func TestServerWaiterAcquiresOnlyAfterRelease(t *testing.T) {
 			var lock *redislock.Lock
 			var err error
 			go func() { lock, err = wait(t); close(got) }()
-			r.await(t, r.nthRequest(6, r.opOn("tick", name)), "renewals for two leases")
+			r.await(t, r.nthRequest(6, r.opOn("renew", name)), "renewals for two leases")
 			require.False(t, isClosed(got), "mutual exclusion violated")
 			released := time.Now()
 			require.NoError(t, holder.Release(ctx))
@@ -125,13 +125,13 @@ func TestServerRetriedReleaseHandsOffOnce(t *testing.T) {
 	t.Parallel()
 	r, parent := newRig(t), t // background work needs clients that outlive the subtests
 	for loss, action := range lossy {
-		for kind, own := range map[string]bool{"same process": true, "another process": false} {
+		for kind, local := range map[string]bool{"same process": true, "another process": false} {
 			t.Run(loss+"/"+kind, func(t *testing.T) {
 				name, ctx := t.Name(), t.Context()
 				lk := r.locker(parent, shortTimeouts)
 				holder := hold(t, lk, name, time.Minute)
 				var wait func(testing.TB) (*redislock.Lock, error)
-				if own {
+				if local {
 					wait = r.startLocalWaiter(ctx, t, lk, name, time.Minute)
 				} else {
 					wait = r.startWaiter(ctx, t, r.slowPoller(parent), name, time.Minute)
@@ -281,7 +281,7 @@ func TestServerHandoffPreservesWaiterOptions(t *testing.T) {
 	r.awaitClean(t)
 }
 
-func TestServerRestartWhileWaitedOn(t *testing.T) {
+func TestServerRestartWithWaiters(t *testing.T) {
 	t.Parallel()
 	for kind, opts := range map[string][]redisserver.Option{"with data": {redisserver.WithPersistence()}, "without data": nil} {
 		for how, stop := range map[string]func(*redisserver.Server){"restarted": func(*redisserver.Server) {}, "killed": (*redisserver.Server).Kill} {
@@ -332,7 +332,7 @@ func TestServerCancelRacingHandoff(t *testing.T) {
 	r := newRig(t)
 	lockers := func() *redislock.Locker { return r.lockerWith(r.server.Client(t)) }
 	a, b, c := lockers(), lockers(), lockers()
-	for kind, of := range map[string]struct{ holder, cancelled, next *redislock.Locker }{
+	for kind, of := range map[string]struct{ holder, canceled, next *redislock.Locker }{
 		"one process":     {a, a, a},
 		"three processes": {a, b, c},
 		"two processes":   {a, a, b},
@@ -344,7 +344,7 @@ func TestServerCancelRacingHandoff(t *testing.T) {
 				wg.Go(func() {
 					window := time.Millisecond
 					for range rounds {
-						if r.raceHandoff(t, fmt.Sprint(kind, w), of.holder, of.cancelled, of.next, window) {
+						if r.raceHandoff(t, fmt.Sprint(kind, w), of.holder, of.canceled, of.next, window) {
 							granted.Add(1)
 							window = max(window*19/20, 50*time.Microsecond)
 						} else {
@@ -365,7 +365,7 @@ func TestServerCancelRacingHandoff(t *testing.T) {
 
 // raceHandoff releases a lock while the first of two waiters is being canceled.
 // It reports whether that waiter acquired the lock.
-func (r *rig) raceHandoff(t *testing.T, name string, holders, cancelled, next *redislock.Locker, window time.Duration) (granted bool) {
+func (r *rig) raceHandoff(t *testing.T, name string, holders, canceled, next *redislock.Locker, window time.Duration) (granted bool) {
 	ctx := context.Background()
 	holder, err := holders.Acquire(ctx, name, time.Minute) // the previous round's cleanup may be in flight
 	if !assert.NoError(t, err) {
@@ -377,7 +377,7 @@ func (r *rig) raceHandoff(t *testing.T, name string, holders, cancelled, next *r
 	second := &spyContext{Context: ctx, waiting: make(chan struct{})}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		lock, err := cancelled.Acquire(first, name, time.Minute)
+		lock, err := canceled.Acquire(first, name, time.Minute)
 		if err != nil {
 			assert.ErrorIs(t, err, context.Canceled)
 			return

@@ -98,11 +98,11 @@ func TestServerKeyRewritingHookPreservesPush(t *testing.T) {
 		lock := hold(t, one, name, time.Minute)
 		wait := goCall(func() (*redislock.Lock, error) { return two.Acquire(ctx, name, time.Minute) })
 		require.True(t, eventually(soon, queued), "no ticket is queued")
-		asked := r.relay.Requests(redisserver.ArgContains("t:" + keyOf(name)))
+		before := r.relay.Requests(redisserver.ArgContains("t:" + keyOf(name)))
 		require.NoError(t, lock.Release(ctx))
 		next, err := wait(t)
 		require.NoError(t, err)
-		assert.Equal(t, asked+1, r.relay.Requests(redisserver.ArgContains("t:"+keyOf(name))), "the release should be the only request")
+		assert.Equal(t, before+1, r.relay.Requests(redisserver.ArgContains("t:"+keyOf(name))), "the release should be the only request")
 		assert.Equal(t, next.Token(), r.direct.Get(ctx, "t:"+keyOf(name)).Val())
 		require.NoError(t, next.Release(ctx))
 	}

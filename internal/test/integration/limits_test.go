@@ -34,7 +34,7 @@ func TestServerOutOfMemoryRefusesOnlyAcquisitions(t *testing.T) {
 	bare := hold(t, lk, "without fence", time.Minute)
 	bareWatched := hold(t, lk, "watched without fence", 600*time.Millisecond, redislock.WithWatchdog())
 	require.NoError(t, r.direct.Del(ctx, fenceOf("without fence"), fenceOf("watched without fence")).Err())
-	awaitedOne := hold(t, lk, "awaited", time.Minute)
+	contended := hold(t, lk, "awaited", time.Minute)
 	wait := r.startWaiter(ctx, t, r.poller(t), "awaited", time.Minute)
 	require.NoError(t, r.direct.Set(ctx, keyOf("other's"), "other", 0).Err())
 	waitForOther := r.startWaiter(ctx, t, r.poller(t), "other's", time.Minute)
@@ -93,11 +93,11 @@ func TestServerOutOfMemoryRefusesOnlyAcquisitions(t *testing.T) {
 		}
 	})
 	t.Run("Release hands off to queued waiters", func(t *testing.T) {
-		require.NoError(t, awaitedOne.Release(ctx))
+		require.NoError(t, contended.Release(ctx))
 		lock, err := wait(t)
 		require.NoError(t, err)
 		assert.Equal(t, lock.Token(), r.value(t, "awaited"))
-		assert.Greater(t, lock.Fence(), awaitedOne.Fence())
+		assert.Greater(t, lock.Fence(), contended.Fence())
 		require.NoError(t, lock.Release(ctx))
 		assert.Empty(t, r.value(t, "awaited"))
 	})
@@ -357,7 +357,7 @@ func TestServerReplicaRefusesAcquisitionsAtOnce(t *testing.T) {
 		assert.NotErrorIs(t, err, redislock.ErrNotHeld)
 	})
 	t.Run("renewal recovers", func(t *testing.T) {
-		awaitWithin(t, r.nthRequest(1, r.opOn("tick", "watched")), ttl, "rejected renewal")
+		awaitWithin(t, r.nthRequest(1, r.opOn("renew", "watched")), ttl, "rejected renewal")
 		before := watched.Until()
 		r.server.Do(t, "REPLICAOF", "NO", "ONE")
 		require.Eventually(t, func() bool { return watched.Until().After(before) }, soon, tick)
@@ -381,7 +381,7 @@ func TestServerRejectedRenewalsLoseLock(t *testing.T) {
 		t.Run(state, func(t *testing.T) {
 			name := t.Name()
 			lock := hold(t, r.locker(t), name, ttl, redislock.WithWatchdog())
-			r.relay.Always(r.opOn("tick", name), redisserver.ReplyWith(refusal))
+			r.relay.Always(r.opOn("renew", name), redisserver.ReplyWith(refusal))
 			awaitWithin(t, lock.Done(), ttl+soon, "end of the lock")
 			require.ErrorIs(t, lock.Err(), redislock.ErrLost)
 			require.ErrorContains(t, lock.Err(), state)
@@ -399,8 +399,7 @@ func TestServerTTLs(t *testing.T) {
 		"Acquire":    func(name string, ttl time.Duration) error { _, err := lk.Acquire(ctx, name, ttl); return err },
 		"TryAcquire": func(name string, ttl time.Duration) error { _, err := lk.TryAcquire(ctx, name, ttl); return err },
 		"WithLock": func(name string, ttl time.Duration) error {
-			err := errTTLSeen
-			return lk.WithLock(ctx, name, ttl, func(context.Context, *redislock.Lock) error { return err })
+			return lk.WithLock(ctx, name, ttl, func(context.Context, *redislock.Lock) error { return errCallback })
 		},
 		"Resume": func(_ string, ttl time.Duration) error {
 			_, err := lk.Resume(ctx, "resume", resumable.Token(), ttl)
@@ -464,8 +463,6 @@ func TestServerTTLs(t *testing.T) {
 		require.Eventually(t, granted, soon, 12*time.Millisecond)
 	}
 }
-
-var errTTLSeen = fmt.Errorf("fn ran")
 
 // expiresAt returns the expiry of key in Unix milliseconds. Redis 6 lacks
 // PEXPIRETIME, so there the result is computed from PTTL and TIME and may be

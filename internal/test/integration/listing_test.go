@@ -18,7 +18,7 @@ import (
 func TestServerList(t *testing.T) {
 	t.Parallel()
 	forEachDeployment(t, func(t *testing.T, locker func(...redislock.Option) *redislock.Locker, _ *logRecorder) {
-		const steady, coming = 60, 20
+		const steady, churners = 60, 20
 		ctx, lk := t.Context(), locker()
 		want := make(map[string]*redislock.Lock)
 		for i := range steady {
@@ -31,7 +31,7 @@ func TestServerList(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer stop()
-		for i := range coming {
+		for i := range churners {
 			wg.Go(func() {
 				for n := 0; churning.Err() == nil; n++ {
 					_ = lk.WithLock(churning, fmt.Sprint("churn ", i, n), time.Minute, func(context.Context, *redislock.Lock) error { return nil })

@@ -104,7 +104,7 @@ func numberedNames(prefix string, n int) []string {
 	return names
 }
 
-func TestServerOneOfSimultaneousSetTriesWins(t *testing.T) {
+func TestServerConcurrentAcquireAllHasOneWinner(t *testing.T) {
 	t.Parallel()
 	forEachDeployment(t, func(t *testing.T, locker func(...redislock.Option) *redislock.Locker, _ *logRecorder) {
 		lockers := []*redislock.Locker{locker(), locker()}

@@ -59,10 +59,10 @@ func TestServerMinHold(t *testing.T) {
 			require.Less(t, got.at.Sub(granted), minHold+soon, "acquired long after the minimum hold")
 		}
 
-		over, err := here.Acquire(ctx, "b", time.Minute, redislock.WithMinHold(time.Millisecond))
+		brief, err := here.Acquire(ctx, "b", time.Minute, redislock.WithMinHold(time.Millisecond))
 		require.NoError(t, err)
 		time.Sleep(10 * time.Millisecond)
-		require.NoError(t, over.Release(ctx))
+		require.NoError(t, brief.Release(ctx))
 		next, err := there.TryAcquire(ctx, "b", time.Minute)
 		require.NoError(t, err)
 		require.NoError(t, next.Release(ctx))

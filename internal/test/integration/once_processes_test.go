@@ -89,8 +89,8 @@ func (c hostConfig) lead(ctx context.Context, term int64) error {
 	return ctx.Err()
 }
 
-// runTicks offers every tick until it is completed. A late host catches up, so
-// the result does not depend on the speed of the machine.
+// runTicks retries each tick until it has completed. A late host catches up,
+// so the result does not depend on the speed of the machine.
 func (c hostConfig) runTicks(ctx context.Context, lk *redislock.Locker) {
 	for n := 0; n < hostTicks && ctx.Err() == nil; {
 		tick := c.Epoch.Add(time.Duration(n) * hostPeriod)
@@ -127,7 +127,7 @@ type hostFleet struct {
 
 func startHosts(t *testing.T, c hostConfig) *hostFleet {
 	redisserver.Long(t)
-	// The data has to survive only the process, so a slow disk need not matter.
+	// Skip fsync: the data must survive only a restart of the process.
 	server := redisserver.Start(t, redisserver.WithPersistence(), redisserver.WithConfig("appendfsync", "no"))
 	c.Addr, c.Journal, c.Epoch = server.Addr(), filepath.Join(t.TempDir(), "journal"), time.Now()
 	require.NoError(t, os.WriteFile(c.Journal, nil, 0o600))
@@ -175,8 +175,8 @@ func (f *hostFleet) await(kind string, match func(hostEvent) bool) hostEvent {
 	}
 }
 
-// replace ends the host of run, waits for a survivor to take over, and starts a
-// new host. It returns the survivor's run.
+// replace signals the host that started run, waits for a survivor to take over,
+// and starts a new host. It returns the survivor's run.
 func (f *hostFleet) replace(run hostEvent, sig syscall.Signal) hostEvent {
 	if sig == syscall.SIGKILL {
 		run.Kind = "killed"

@@ -28,8 +28,8 @@ import (
 const envChild = "REDISLOCK_TEST_CHILD"
 
 func init() {
-	if what := os.Getenv(envChild); what != "" {
-		childMain(strings.Fields(what))
+	if args := os.Getenv(envChild); args != "" {
+		childMain(strings.Fields(args))
 		os.Exit(0)
 	}
 }
@@ -37,12 +37,12 @@ func init() {
 // childMain waits for the lock "a" with each Locker. It prints "waits" when a
 // ticket is queued, and "held" with the fencing token and validity of each lock
 // it acquires. It releases one lock per input line and returns at EOF.
-func childMain(what []string) {
-	n, _ := strconv.Atoi(what[1])
-	ttl, _ := time.ParseDuration(what[2])
+func childMain(args []string) {
+	n, _ := strconv.Atoi(args[1])
+	ttl, _ := time.ParseDuration(args[2])
 	locks := make(chan *redislock.Lock, n)
 	for range n {
-		client := redis.NewClient(&redis.Options{Addr: what[0]})
+		client := redis.NewClient(&redis.Options{Addr: args[0]})
 		client.AddHook(&queuedHook{})
 		lk := redislock.New(client, redislock.WithPollInterval(time.Hour))
 		go func() {
@@ -70,13 +70,13 @@ func (*queuedHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pro
 	return next
 }
 
-func (a *queuedHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (h *queuedHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		err := next(ctx, cmd)
-		if script, is := cmd.(interface{ Text() (string, error) }); is {
+		if script, ok := cmd.(interface{ Text() (string, error) }); ok {
 			reply, _ := script.Text()
 			if words := strings.Fields(reply); len(words) > 3 && words[0] == "0" && words[3] == "1" {
-				a.queued.Do(func() { fmt.Println("waits") })
+				h.queued.Do(func() { fmt.Println("waits") })
 			}
 		}
 		return err
@@ -291,7 +291,7 @@ func (r *rig) requests(t testing.TB, commands ...string) (calls int) {
 	return calls
 }
 
-var everyCommand = []string{"eval", "evalsha", "subscribe", "unsubscribe", "ping"}
+var clientCommands = []string{"eval", "evalsha", "subscribe", "unsubscribe", "ping"}
 
 // contenders are goroutines on several Lockers that take turns on one lock
 // until they reach maxTurns.
@@ -307,11 +307,11 @@ type contenders struct {
 
 // startContenders queues the goroutines for the lock "hot", which the caller
 // must hold.
-func (r *rig) startContenders(t *testing.T, processes, goroutines, enough int, ttl time.Duration) *contenders {
+func (r *rig) startContenders(t *testing.T, processes, goroutines, maxTurns int, ttl time.Duration) *contenders {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	c := &contenders{maxTurns: enough, cancel: cancel}
+	c := &contenders{maxTurns: maxTurns, cancel: cancel}
 	for p := range processes {
 		lk := r.lockerWith(r.server.Client(t))
 		c.lockers = append(c.lockers, lk)
@@ -335,16 +335,16 @@ func (c *contenders) work(t *testing.T, ctx, first context.Context, lk *redisloc
 		}
 		c.inside++
 		assert.Equal(t, 1, c.inside, "mutual exclusion violated")
-		over := c.turns == c.maxTurns
-		if !over {
+		done := c.turns == c.maxTurns
+		if !done {
 			c.turns++
 			*count++
 		}
 		c.inside--
-		if over {
+		if done {
 			c.cancel() // races with the next handoff
 		}
-		if err := lock.Release(context.Background()); !assert.NoError(t, err) || over {
+		if err := lock.Release(context.Background()); !assert.NoError(t, err) || done {
 			return
 		}
 	}
@@ -353,17 +353,17 @@ func (c *contenders) work(t *testing.T, ctx, first context.Context, lk *redisloc
 func TestServerThousandWaitersSendFewRequests(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
-	const handOvers, processes = 50, 2
+	const handoffs, processes = 50, 2
 	r := newRig(t)
 	holder := hold(t, r.locker(t), "hot", time.Minute)
-	c := r.startContenders(t, processes, 500, handOvers, time.Minute)
+	c := r.startContenders(t, processes, 500, handoffs, time.Minute)
 	assert.Len(t, r.inboxes(), processes, "one subscription for each process")
 	assert.Equal(t, processes, r.subscribers())
 
 	const seconds = 3
-	before := r.requests(t, everyCommand...)
+	before := r.requests(t, clientCommands...)
 	time.Sleep(seconds * time.Second) // measurement window
-	idle := r.requests(t, everyCommand...) - before
+	idle := r.requests(t, clientCommands...) - before
 	t.Logf("waiting: %d requests in %d s", idle, seconds)
 	// Allow each process five polls, one more for jitter, and its pings. In the
 	// steady state there is one poll per interval.
@@ -373,8 +373,8 @@ func TestServerThousandWaitersSendFewRequests(t *testing.T) {
 	require.NoError(t, holder.Release(t.Context()))
 	c.wg.Wait()
 	busy := r.requests(t, "eval", "evalsha") - before
-	t.Logf("%d requests for %d handoffs", busy, handOvers)
-	assert.LessOrEqual(t, busy, 2*handOvers)
+	t.Logf("%d requests for %d handoffs", busy, handoffs)
+	assert.LessOrEqual(t, busy, 2*handoffs)
 	r.awaitUnsubscribed(t)
 	assert.Empty(t, r.log.matching())
 }
@@ -398,12 +398,12 @@ func TestServerTurnsAreFairAndCostOneRequest(t *testing.T) {
 			}
 			holder := hold(t, r.locker(t), "hot", time.Minute)
 			c := r.startContenders(t, shape.processes, shape.goroutines, turns, 10*time.Second)
-			before := r.requests(t, everyCommand...)
+			before := r.requests(t, clientCommands...)
 			begin := time.Now()
 			require.NoError(t, holder.Release(t.Context()))
 			c.wg.Wait()
 			took := time.Since(begin)
-			each := float64(r.requests(t, everyCommand...)-before) / float64(turns)
+			each := float64(r.requests(t, clientCommands...)-before) / float64(turns)
 			var all, processes []int
 			for _, counts := range c.counts {
 				sum := 0
@@ -447,13 +447,13 @@ func TestServerUncontendedLockCostsTwoRequests(t *testing.T) {
 	const rounds = 100
 	r := newRig(t)
 	lk := r.locker(t)
-	before := r.requests(t, everyCommand...)
+	before := r.requests(t, clientCommands...)
 	for range rounds {
 		lock, err := lk.Acquire(t.Context(), "a", time.Minute)
 		require.NoError(t, err)
 		require.NoError(t, lock.Release(t.Context()))
 	}
-	assert.Equal(t, 2*rounds, r.requests(t, everyCommand...)-before)
+	assert.Equal(t, 2*rounds, r.requests(t, clientCommands...)-before)
 }
 
 // In the steady state, a Locker polls each name once per interval.
@@ -482,8 +482,8 @@ func TestServerPollsEachNameOncePerInterval(t *testing.T) {
 	time.Sleep(2 * interval) // skip the faster initial polls
 	before, begin := r.requests(t, "eval", "evalsha"), time.Now()
 	time.Sleep(intervals * interval) // measurement window
-	asked, took := r.requests(t, "eval", "evalsha")-before, time.Since(begin)
-	each := float64(asked) / names / (float64(took) / float64(interval))
+	polls, took := r.requests(t, "eval", "evalsha")-before, time.Since(begin)
+	each := float64(polls) / names / (float64(took) / float64(interval))
 	t.Logf("%.2f requests for each name and poll interval", each)
 	// Jitter shortens an interval by up to an eighth, and one extra poll per
 	// name may fall inside the window.

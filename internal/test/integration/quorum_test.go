@@ -124,14 +124,14 @@ func TestServerQuorumNodeStateCombinations(t *testing.T) {
 	}
 	var wg sync.WaitGroup
 	for i := range len(states) * len(states) * len(states) {
-		now := []string{states[i%5], states[i/5%5], states[i/25]}
-		name := strings.Join(now, "-")
+		nodeStates := []string{states[i%5], states[i/5%5], states[i/25]}
+		name := strings.Join(nodeStates, "-")
 		var ends []func()
 		for j, r := range q.nodes {
-			ends = append(ends, begin(r, now[j], name))
+			ends = append(ends, begin(r, nodeStates[j], name))
 		}
 		count := func(state string) int {
-			return 3 - len(slices.DeleteFunc(slices.Clone(now), func(s string) bool { return s == state }))
+			return 3 - len(slices.DeleteFunc(slices.Clone(nodeStates), func(s string) bool { return s == state }))
 		}
 		limit <- struct{}{}
 		// Use one Locker per name: batched requests fail together, and a Locker
@@ -158,7 +158,7 @@ func TestServerQuorumNodeStateCombinations(t *testing.T) {
 			clean := func() bool {
 				return !slices.ContainsFunc(q.values(name), func(v string) bool { return v != "" && v != "other" })
 			}
-			if !slices.Contains(now, "slow") {
+			if !slices.Contains(nodeStates, "slow") {
 				assert.True(t, eventually(2*timeout, clean), "%s: %v", name, q.values(name))
 			}
 			for _, end := range ends {
@@ -201,9 +201,9 @@ func TestServerQuorumSkipsUnreachableNode(t *testing.T) {
 					require.NoError(t, lock.Release(ctx))
 				}), time.Second)
 			}
-			var made *redislock.Locker
-			assert.Less(t, activeTime(func() { made = q.locker(t, longNodeTimeout) }), 1500*time.Millisecond)
-			require.NoError(t, hold(t, made, "b", time.Minute).Release(ctx))
+			var fresh *redislock.Locker
+			assert.Less(t, activeTime(func() { fresh = q.locker(t, longNodeTimeout) }), 1500*time.Millisecond)
+			require.NoError(t, hold(t, fresh, "b", time.Minute).Release(ctx))
 			end()
 			q.awaitClean(t)
 		})
@@ -240,9 +240,9 @@ func TestServerQuorumHonorsContext(t *testing.T) {
 	lk := q.locker(t, redislock.WithNodeTimeout(10*time.Second))
 	q.nodes[0].relay.BlackHole(true)
 	q.nodes[1].relay.BlackHole(true)
-	for _, bare := range []bool{true, false} {
+	for _, noDeadline := range []bool{true, false} {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if bare {
+		if noDeadline {
 			ctx, cancel = context.WithCancel(t.Context())
 			time.AfterFunc(100*time.Millisecond, cancel)
 		}
@@ -467,12 +467,12 @@ func TestServerQuorumReleaseCleansSlowNodes(t *testing.T) {
 	ctx, lk := t.Context(), q.locker(t, redislock.WithNodeTimeout(time.Second))
 	for i, op := range []string{"acquire", "extend", "release"} {
 		name, r := op, q.nodes[i]
-		kept := r.relay.Once(r.opOn(op, name), redisserver.Hold)
+		delayed := r.relay.Once(r.opOn(op, name), redisserver.Hold)
 		lock := hold(t, lk, name, time.Minute)
 		require.NoError(t, lock.Extend(ctx, time.Minute))
 		require.NoError(t, lock.Release(ctx))
-		awaitWithin(t, kept.Hit(), soon, op)
-		kept.Release()
+		awaitWithin(t, delayed.Hit(), soon, op)
+		delayed.Release()
 	}
 	q.awaitClean(t)
 }
@@ -609,8 +609,8 @@ func TestServerNewQuorumACLRequiresInfo(t *testing.T) {
 	r := q.nodes[0]
 	_, err := redislock.NewQuorum([]redislock.Client{r.userClient(t, aclRules()...)})
 	require.ErrorContains(t, err, "INFO: NOPERM")
-	var answer redis.Error
-	require.True(t, errors.As(err, &answer))
+	var reply redis.Error
+	require.True(t, errors.As(err, &reply))
 
 	lk := q.lockerWith(t, []redislock.Client{r.userClient(t, append(aclRules(aclPush...), "+info")...)}, longNodeTimeout)
 	lock := hold(t, lk, "a", time.Minute)

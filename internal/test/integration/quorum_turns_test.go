@@ -13,7 +13,7 @@ import (
 	"github.com/redislock/redislock"
 )
 
-// userClients returns clients with the documented ACL, less the given rules.
+// userClients returns clients that have aclRules(without...) and +info.
 func (q *quorumRig) userClients(t *testing.T, without ...string) (clients []redislock.Client) {
 	for _, r := range q.nodes {
 		clients = append(clients, r.userClient(t, append(aclRules(without...), "+info")...))

@@ -19,13 +19,13 @@ import (
 func TestServerDelayedReleaseInvalidatesHandle(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	hasty := func(o *redis.Options) {
+	failFast := func(o *redis.Options) {
 		o.ReadTimeout, o.WriteTimeout, o.MaxRetries = 200*time.Millisecond, 200*time.Millisecond, -1
 	}
 	for kind, watchdog := range map[string]redislock.AcquireOption{"watchdog": redislock.WithWatchdog(), "none": redislock.WithoutWatchdog()} {
 		t.Run(kind, func(t *testing.T) {
 			name, ctx := t.Name(), t.Context()
-			a := hold(t, r.locker(t, hasty), name, 30*time.Second, watchdog)
+			a := hold(t, r.locker(t, failFast), name, 30*time.Second, watchdog)
 			held, cancel := a.Context(ctx)
 			defer cancel()
 			delayed := r.relay.Times(3, r.opOn("release", name), redisserver.Hold)
@@ -40,7 +40,7 @@ func TestServerDelayedReleaseInvalidatesHandle(t *testing.T) {
 			require.ErrorIs(t, a.Extend(ctx, 30*time.Second), redislock.ErrReleased)
 
 			assert.Zero(t, r.relay.Requests(r.opOn("extend", name)), "Extend sent a request")
-			assert.Zero(t, r.relay.Requests(r.opOn("tick", name)), "renewed after Release was called")
+			assert.Zero(t, r.relay.Requests(r.opOn("renew", name)), "renewed after Release was called")
 
 			delayed.Release()
 			b, err := r.lockerWith(r.server.Client(t)).Acquire(ctx, name, time.Minute)

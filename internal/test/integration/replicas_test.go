@@ -131,9 +131,9 @@ func TestServerReplicasHaveTheLock(t *testing.T) {
 			holder := hold(t, lk, kind, time.Minute)
 			var get func(testing.TB) (*redislock.Lock, error)
 			if to == lk {
-				asked := r.nthRequest(1, r.opOn("acquire", kind))
+				polled := r.nthRequest(1, r.opOn("acquire", kind))
 				get = r.startLocalWaiter(ctx, t, to, kind, time.Minute)
-				r.await(t, asked, "poll by the local waiter")
+				r.await(t, polled, "poll by the local waiter")
 			} else {
 				get = r.startWaiter(ctx, t, to, kind, time.Minute)
 			}
@@ -346,7 +346,7 @@ func TestServerAcknowledgedLockOutlivesItsPrimary(t *testing.T) {
 		require.NoError(t, holder.Release(ctx))
 		few := c.locker(t, redislock.WithReplicas(1, 100*time.Millisecond))
 		_, err = few.TryAcquire(ctx, name, time.Minute)
-		require.ErrorIs(t, err, redislock.ErrNotReplicated, "its only replica is the primary now")
+		require.ErrorIs(t, err, redislock.ErrNotReplicated, "the promoted primary has no replica")
 		assert.Empty(t, c.value(name))
 		old.Restart()
 		c.WaitReady(t, 30*time.Second)

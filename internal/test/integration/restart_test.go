@@ -30,7 +30,7 @@ const (
 
 	serviceReplicas = 4
 	serviceSection  = 5 * time.Millisecond
-	serviceOverload = 5 // calls offered per section that the lock can serve
+	serviceOverload = 5 // ratio of the call rate to the lock's capacity
 )
 
 // The test binary becomes a replica of the service if envServiceAddr is set.

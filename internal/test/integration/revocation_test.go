@@ -25,26 +25,26 @@ type overlapDetector struct {
 	first    string // describes the first overlap
 }
 
-func (s *overlapDetector) enter(ctx context.Context, lock *redislock.Lock) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (d *overlapDetector) enter(ctx context.Context, lock *redislock.Lock) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if ctx.Err() != nil {
 		return // already notified; the next holder may have entered
 	}
-	if s.last != nil && (s.last.Err() == nil || s.lock.Err() == nil || lock.Fence() <= s.lock.Fence()) {
-		if s.overlaps++; s.overlaps == 1 {
-			s.first = fmt.Sprintf("context alive: %t, handle alive: %t, lease left: %s, fences: %d, %d",
-				s.last.Err() == nil, s.lock.Err() == nil, time.Until(s.lock.Until()), s.lock.Fence(), lock.Fence())
+	if d.last != nil && (d.last.Err() == nil || d.lock.Err() == nil || lock.Fence() <= d.lock.Fence()) {
+		if d.overlaps++; d.overlaps == 1 {
+			d.first = fmt.Sprintf("context alive: %t, handle alive: %t, lease left: %s, fences: %d, %d",
+				d.last.Err() == nil, d.lock.Err() == nil, time.Until(d.lock.Until()), d.lock.Fence(), lock.Fence())
 		}
 	}
-	s.last, s.lock = ctx, lock
-	s.holders++
+	d.last, d.lock = ctx, lock
+	d.holders++
 }
 
 // run calls remove repeatedly for limit, while goroutines on several Lockers
 // each hold the lock until their context is canceled. Waiters poll often so
 // that they can beat the holder's notification.
-func (s *overlapDetector) run(t *testing.T, limit time.Duration, locker func(...redislock.Option) *redislock.Locker, remove func(*redislock.Locker, context.Context, string) (redislock.Info, error)) {
+func (d *overlapDetector) run(t *testing.T, limit time.Duration, locker func(...redislock.Option) *redislock.Locker, remove func(*redislock.Locker, context.Context, string) (redislock.Info, error)) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -54,7 +54,7 @@ func (s *overlapDetector) run(t *testing.T, limit time.Duration, locker func(...
 			wg.Go(func() {
 				for ctx.Err() == nil {
 					_ = lk.WithLock(ctx, "a", 600*time.Millisecond, func(held context.Context, lock *redislock.Lock) error {
-						s.enter(held, lock)
+						d.enter(held, lock)
 						<-held.Done()
 						return nil
 					})
@@ -98,9 +98,9 @@ func TestServerRevokeAndBreakAtMemoryLimit(t *testing.T) {
 	lock := hold(t, r.locker(t), "ours", time.Minute)
 	r.outOfMemory(t, true)
 	for name, left := range map[string]time.Duration{"leased": time.Minute, "ours": time.Minute, "endless": -1} {
-		had, err := operator.Revoke(ctx, name)
+		previous, err := operator.Revoke(ctx, name)
 		require.NoError(t, err, name)
-		require.True(t, had.Held)
+		require.True(t, previous.Held)
 		require.InDelta(t, left, r.direct.PTTL(ctx, keyOf(name)).Val(), float64(soon), name)
 		info, err := operator.Inspect(ctx, name)
 		require.NoError(t, err)

@@ -92,15 +92,15 @@ func (r *rig) onRequest(args []string) {
 		r.scripts[r.learning][hash] = true
 	}
 	kept := r.waiters[:0]
-	for _, a := range r.waiters {
-		if a.match(args) {
-			a.left--
+	for _, w := range r.waiters {
+		if w.match(args) {
+			w.left--
 		}
-		if a.left == 0 {
-			close(a.done)
+		if w.left == 0 {
+			close(w.done)
 			continue
 		}
-		kept = append(kept, a)
+		kept = append(kept, w)
 	}
 	r.waiters = kept
 }
@@ -122,53 +122,53 @@ func scriptOf(args []string) string {
 func (r *rig) learn(t *testing.T) {
 	t.Helper()
 	ctx, lk := t.Context(), redislock.New(r.relay.Client(t))
-	during := func(op string) {
+	setOp := func(op string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.learning = op
 	}
-	during("acquire")
+	setOp("acquire")
 	lock, err := lk.TryAcquire(ctx, "learn", time.Minute)
 	require.NoError(t, err)
 	_, err = lk.TryAcquire(ctx, "learn", time.Minute)
 	require.ErrorIs(t, err, redislock.ErrNotAcquired)
-	during("extend")
+	setOp("extend")
 	require.NoError(t, lock.Extend(ctx, time.Minute))
-	during("resume")
+	setOp("resume")
 	_, err = lk.Resume(ctx, "learn", lock.Token(), time.Minute)
 	require.NoError(t, err)
-	during("inspect")
+	setOp("inspect")
 	_, err = lk.Inspect(ctx, "learn")
 	require.NoError(t, err)
 	_, err = lock.TTL(ctx)
 	require.NoError(t, err)
-	during("release")
+	setOp("release")
 	require.NoError(t, lock.Release(ctx))
-	for end := time.Now().Add(soon); !r.learnRenewal(t, lk, during); {
+	for end := time.Now().Add(soon); !r.learnRenewal(t, lk, setOp); {
 		require.True(t, time.Now().Before(end), "no renewal")
 	}
 }
 
 // learnRenewal waits for a renewal. It returns false if the lock expires first,
 // which can happen on a stalled machine.
-func (r *rig) learnRenewal(t *testing.T, lk *redislock.Locker, during func(op string)) (renewed bool) {
+func (r *rig) learnRenewal(t *testing.T, lk *redislock.Locker, setOp func(op string)) (renewed bool) {
 	t.Helper()
-	during("acquire")
+	setOp("acquire")
 	lock, err := lk.Acquire(t.Context(), "learn", 300*time.Millisecond, redislock.WithWatchdog())
 	require.NoError(t, err)
-	during("tick")
+	setOp("renew")
 	select {
 	case <-r.nthRequest(1, redisserver.Any()):
 		renewed = true
 	case <-lock.Done():
 	}
-	during("")
+	setOp("")
 	_ = lock.Release(t.Context()) // may have expired
 	return renewed
 }
 
 // op matches the requests of an operation: "acquire", "extend", "resume",
-// "inspect", "release", or "tick" for a renewal by the watchdog.
+// "inspect", "release", or "renew" for the watchdog.
 func (r *rig) op(op string) redisserver.Match {
 	hashes := r.scripts[op]
 	return func(args []string) bool { return hashes[scriptOf(args)] }
@@ -232,9 +232,9 @@ func (r *rig) subscribers() (n int) {
 func (r *rig) nthRequest(n int, match redisserver.Match) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	a := &requestWaiter{match: match, left: n, done: make(chan struct{})}
-	r.waiters = append(r.waiters, a)
-	return a.done
+	w := &requestWaiter{match: match, left: n, done: make(chan struct{})}
+	r.waiters = append(r.waiters, w)
+	return w.done
 }
 
 // await waits for event and fails the test on timeout.
@@ -362,27 +362,27 @@ type logRecorder struct {
 	lines []string
 }
 
-func (j *logRecorder) Enabled(_ context.Context, level slog.Level) bool {
+func (l *logRecorder) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn
 }
-func (j *logRecorder) WithAttrs([]slog.Attr) slog.Handler { return j }
-func (j *logRecorder) WithGroup(string) slog.Handler      { return j }
+func (l *logRecorder) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l *logRecorder) WithGroup(string) slog.Handler      { return l }
 
-func (j *logRecorder) Handle(_ context.Context, record slog.Record) error {
+func (l *logRecorder) Handle(_ context.Context, record slog.Record) error {
 	line := record.Message
-	record.Attrs(func(a slog.Attr) bool { line += " " + a.String(); return true })
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.lines = append(j.lines, line)
+	record.Attrs(func(w slog.Attr) bool { line += " " + w.String(); return true })
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = append(l.lines, line)
 	return nil
 }
 
 // matching returns the lines that contain all of texts.
-func (j *logRecorder) matching(texts ...string) (lines []string) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (l *logRecorder) matching(texts ...string) (lines []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 next:
-	for _, line := range j.lines {
+	for _, line := range l.lines {
 		for _, text := range texts {
 			if !strings.Contains(line, text) {
 				continue next
@@ -395,8 +395,8 @@ next:
 
 // losses returns the lines about lost locks, omitting the timeout warnings that
 // a busy machine can cause.
-func (j *logRecorder) losses() []string {
-	return append(j.matching("lock lost"), j.matching("nothing to release")...)
+func (l *logRecorder) losses() []string {
+	return append(l.matching("lock lost"), l.matching("nothing to release")...)
 }
 
 // overshoot runs call and returns by how much it exceeded the documented limit
@@ -477,8 +477,8 @@ func goCall[T any](call func() (T, error)) func(testing.TB) (T, error) {
 	}
 }
 
-// A spyContext closes waiting when the wait loop first checks it. That is the only
-// visible sign that a goroutine has queued behind a local waiter or holder.
+// A spyContext closes waiting when the wait loop first checks it. Nothing else
+// shows that a goroutine has queued behind a local waiter or holder.
 type spyContext struct {
 	context.Context
 	once    sync.Once

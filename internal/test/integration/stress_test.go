@@ -228,8 +228,8 @@ func (s *stress) checkError(err error) {
 			return
 		}
 	}
-	var answer redis.Error
-	if errors.As(err, &answer) && !strings.Contains(err.Error(), "TRYAGAIN") && !strings.Contains(err.Error(), "no quorum") {
+	var reply redis.Error
+	if errors.As(err, &reply) && !strings.Contains(err.Error(), "TRYAGAIN") && !strings.Contains(err.Error(), "no quorum") {
 		s.t.Errorf("refused: %v", err)
 	}
 }
@@ -296,23 +296,23 @@ func TestServerStress(t *testing.T) {
 		s.awaitClean(c.value, c.queued)
 	})
 	t.Run("replicas", func(t *testing.T) {
-		f := newReplicaRig(t, 2)
+		r := newReplicaRig(t, 2)
 		var lockers []*redislock.Locker
 		for range 4 {
-			lockers = append(lockers, f.replicatedLocker(t, 1, 100*time.Millisecond))
+			lockers = append(lockers, r.replicatedLocker(t, 1, 100*time.Millisecond))
 		}
 		s := newStress(t, lockers, stressNames...)
 		s.run(4*time.Second, 24, func(ctx context.Context) {
 			for n := 0; ctx.Err() == nil; n++ {
-				stopped := f.replicas[n%2]
+				stopped := r.replicas[n%2]
 				stopped.Pause()
-				f.killOne(t)
+				r.killOne(t)
 				pause(ctx, 100*time.Millisecond)
 				stopped.Resume()
 			}
 		})
-		s.awaitClean(func(name string) string { return f.direct.Get(context.Background(), keyOf(name)).Val() },
-			func(name string) int64 { return f.direct.ZCard(context.Background(), keysOf(name)[2]).Val() })
+		s.awaitClean(func(name string) string { return r.direct.Get(context.Background(), keyOf(name)).Val() },
+			func(name string) int64 { return r.direct.ZCard(context.Background(), keysOf(name)[2]).Val() })
 	})
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint("quorum of ", n), func(t *testing.T) {

@@ -33,8 +33,8 @@ func TestServerResubscribesAfterDemotion(t *testing.T) {
 	wait := r.startWaiter(ctx, t, lk, "a", time.Minute)
 	inbox := r.inboxes()[0]
 
-	now := promoted.Client(t)
-	require.True(t, eventually(soon, func() bool { return now.ZCard(ctx, queueOf("a")).Val() == 1 }), "the ticket was not replicated")
+	primary := promoted.Client(t)
+	require.True(t, eventually(soon, func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }), "the ticket was not replicated")
 	promoted.Do(t, "replicaof", "no", "one")
 	r.relay.Reroute(promoted.Addr())
 	switched := time.Now()
@@ -42,10 +42,10 @@ func TestServerResubscribesAfterDemotion(t *testing.T) {
 	require.NoError(t, err)
 	old.Do(t, "replicaof", "127.0.0.1", port)
 
-	listens := func() bool { return now.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 }
-	require.True(t, eventually(soon, listens), "no subscription on the new primary")
+	subscribed := func() bool { return primary.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 }
+	require.True(t, eventually(soon, subscribed), "no subscription on the new primary")
 	assert.LessOrEqual(t, redisserver.Since(switched), 2*pollInterval+wakeUp)
-	require.True(t, eventually(soon, func() bool { return now.ZCard(ctx, queueOf("a")).Val() == 1 }))
+	require.True(t, eventually(soon, func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }))
 	require.NoError(t, holder.Release(ctx))
 	released := time.Now()
 	lock, err := wait(t)
@@ -123,8 +123,8 @@ func TestServerMisroutedSubscriptionIsLoggedOnce(t *testing.T) {
 
 // A cutter closes a connection as soon as a subscription on it is confirmed.
 type cutter struct {
-	cuts atomic.Bool
-	made atomic.Int64
+	cuts      atomic.Bool
+	confirmed atomic.Int64
 }
 
 func (p *cutter) install(o *redis.Options) {
@@ -145,7 +145,7 @@ type cuttable struct {
 func (c *cuttable) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if bytes.Contains(b[:n], []byte("\r\nsubscribe\r\n")) {
-		c.by.made.Add(1)
+		c.by.confirmed.Add(1)
 		if c.by.cuts.Load() {
 			_ = c.Conn.Close() // the confirmation is still delivered
 		}
@@ -159,7 +159,7 @@ func TestServerDroppedSubscriptionsBackOff(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	r := newRig(t)
-	const names, watched = 200, 5 * time.Second
+	const names, window = 200, 5 * time.Second
 	ctx := t.Context()
 	var proxy cutter
 	lk := r.lockerWith(r.relay.Client(t, proxy.install))
@@ -172,12 +172,12 @@ func TestServerDroppedSubscriptionsBackOff(t *testing.T) {
 	}
 	r.relay.ForgetRequests()
 	proxy.cuts.Store(true)
-	made := proxy.made.Load()
+	confirmed := proxy.confirmed.Load()
 	require.NoError(t, r.direct.ClientKillByFilter(ctx, "TYPE", "pubsub").Err())
-	time.Sleep(watched) // measurement window
-	asked, subscribed := r.relay.Requests(redisserver.Command("evalsha")), proxy.made.Load()-made
-	t.Logf("%d scripts, %d subscriptions", asked, subscribed)
-	assert.LessOrEqual(t, asked, 12*names, "too many attempts per name")
+	time.Sleep(window) // measurement window
+	attempts, subscribed := r.relay.Requests(redisserver.Command("evalsha")), proxy.confirmed.Load()-confirmed
+	t.Logf("%d scripts, %d subscriptions", attempts, subscribed)
+	assert.LessOrEqual(t, attempts, 12*names, "too many attempts per name")
 	assert.LessOrEqual(t, subscribed, int64(60))
 	assert.Len(t, r.log.matching("polling", "does not last"), 1, "%v", r.log.matching())
 

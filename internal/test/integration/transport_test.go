@@ -39,24 +39,24 @@ func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	c := newClusterRig(t)
-	alone, followed := c.Nodes()[0], c.Nodes()[1]
+	unreplicated, replicated := c.Nodes()[0], c.Nodes()[1]
 	tagOn := func(s *redisserver.Server) string { return "{" + keyOf(c.nameOn(t, s, "n")) + "}" }
-	unsafe, safe := tagOn(alone), tagOn(followed)
-	c.Replicas(t, alone)[0].Kill()
+	unsafe, safe := tagOn(unreplicated), tagOn(replicated)
+	c.Replicas(t, unreplicated)[0].Kill()
 
 	hooked, nodeHooked := c.Client(t), c.Client(t)
 	hooked.AddHook(prefixHook{})
 	nodeHooked.OnNewNode(func(node *redis.Client) { node.AddHook(prefixHook{}) })
 	for kind, client := range map[string]redislock.Client{"plain": c.Client(t), "hook": hooked, "node hook": nodeHooked} {
 		t.Run(kind, func(t *testing.T) {
-			hasty := c.lockerWith(client, redislock.WithReplicas(1, 50*time.Millisecond))
-			patient := c.lockerWith(client, redislock.WithReplicas(1, soon))
+			shortWait := c.lockerWith(client, redislock.WithReplicas(1, 50*time.Millisecond))
+			longWait := c.lockerWith(client, redislock.WithReplicas(1, soon))
 			for i := range 10 {
-				_, err := hasty.TryAcquire(t.Context(), fmt.Sprint(unsafe, kind, i), time.Minute)
+				_, err := shortWait.TryAcquire(t.Context(), fmt.Sprint(unsafe, kind, i), time.Minute)
 				require.ErrorIs(t, err, redislock.ErrNotReplicated)
-				lock, err := patient.TryAcquire(t.Context(), safe+"job", time.Minute)
+				lock, err := longWait.TryAcquire(t.Context(), safe+"job", time.Minute)
 				require.NoError(t, err)
-				require.Len(t, followed.Do(t, "keys", "*job"), 1)
+				require.Len(t, replicated.Do(t, "keys", "*job"), 1)
 				require.NoError(t, lock.Release(t.Context()))
 			}
 		})
@@ -78,8 +78,8 @@ func TestServerOpaqueClientWaitsForReplicas(t *testing.T) {
 	require.NoError(t, lock.Release(t.Context()))
 }
 
-// Each reload picks a node at random, so some of these clients would pick the
-// silent one and wait for their read timeout.
+// go-redis reloads the topology from a random node. Clients that pick the
+// paused one must not wait for their read timeout.
 func TestServerClusterClientsLeaveSilentPrimaryPromptly(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()

@@ -56,9 +56,9 @@ func (r *rig) awaitReply(t testing.TB, match redisserver.Match, what string) {
 func (r *rig) startPollingWaiter(ctx context.Context, t *testing.T, lk *redislock.Locker, name string, ttl time.Duration) func(testing.TB) (*redislock.Lock, error) {
 	t.Helper()
 	// Count only EVALSHA: the EVAL after a restart belongs to the same attempt.
-	asked := r.nthRequest(4, redisserver.And(redisserver.Command("evalsha"), r.opOn("acquire", name)))
+	polled := r.nthRequest(4, redisserver.And(redisserver.Command("evalsha"), r.opOn("acquire", name)))
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(ctx, name, ttl) })
-	r.await(t, asked, "polling waiter")
+	r.await(t, polled, "polling waiter")
 	assert.Zero(t, r.queued(name), "a ticket was queued without a subscription")
 	return wait
 }
@@ -76,7 +76,7 @@ func TestServerWaiterNoticesExternalDelete(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	for way, free := range map[string]func(ctx context.Context, key string) error{
-		"deleted by hand": func(ctx context.Context, key string) error { return r.direct.Del(ctx, key).Err() },
+		"deleted manually": func(ctx context.Context, key string) error { return r.direct.Del(ctx, key).Err() },
 		"released by another library": func(ctx context.Context, key string) error {
 			return deleteIf.Run(ctx, r.direct, []string{key}, "other").Err()
 		},
@@ -145,7 +145,7 @@ func TestServerWaiterKeepsWaitingAfterLostRace(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	ctx := t.Context()
-	require.NoError(t, r.direct.Set(ctx, keyOf("a"), "stranger", 0).Err())
+	require.NoError(t, r.direct.Set(ctx, keyOf("a"), "foreign", 0).Err())
 	var waits []func(testing.TB) (*redislock.Lock, error)
 	for range 4 {
 		waits = append(waits, r.startWaiter(ctx, t, r.poller(t), "a", time.Minute))
@@ -156,13 +156,13 @@ func TestServerWaiterKeepsWaitingAfterLostRace(t *testing.T) {
 
 	snatch := redis.NewScript(`redis.call("DEL", KEYS[1]) return redis.call("SET", KEYS[1], ARGV[1], "PX", 1000)`)
 	for short.Err() == nil {
-		require.NoError(t, snatch.Run(ctx, r.direct, []string{keyOf("a")}, "stranger").Err())
+		require.NoError(t, snatch.Run(ctx, r.direct, []string{keyOf("a")}, "foreign").Err())
 		r.await(t, r.nthRequest(1, r.opOn("acquire", "a")), "poll")
 	}
 	_, err := shortWait(t)
 	require.ErrorIs(t, err, redislock.ErrNotAcquired)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	assert.Equal(t, "stranger", r.value(t, "a"))
+	assert.Equal(t, "foreign", r.value(t, "a"))
 
 	require.NoError(t, r.direct.Del(ctx, keyOf("a")).Err())
 	var served sync.WaitGroup

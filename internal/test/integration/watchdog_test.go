@@ -33,7 +33,7 @@ func TestServerOutageEndsLockBeforeKeyExpires(t *testing.T) {
 			defer cancel()
 
 			first := lock.Until()
-			renewal := r.nthRequest(1, r.opOn("tick", name))
+			renewal := r.nthRequest(1, r.opOn("renew", name))
 			r.await(t, renewal, "renewal")
 			passed := time.Now() // after the renewal was sent
 			require.Eventually(t, func() bool { return lock.Until().After(first) }, soon, time.Millisecond)
@@ -84,7 +84,7 @@ func TestServerLeaseStartsAtSendTime(t *testing.T) {
 	check("Resume", begin, resumed)
 
 	before := resumed.Until()
-	r.await(t, r.nthRequest(1, r.opOn("tick", "a")), "renewal")
+	r.await(t, r.nthRequest(1, r.opOn("renew", "a")), "renewal")
 	begin = time.Now() // after the renewal was sent
 	require.Eventually(t, func() bool { return resumed.Until().After(before) }, soon, tick)
 	check("renewal", begin, resumed)
@@ -127,7 +127,7 @@ func TestServerLockSurvivesFailedRenewal(t *testing.T) {
 			if !assert.NoError(t, err) {
 				return
 			}
-			fault := r.relay.Once(r.opOn("tick", failure), action)
+			fault := r.relay.Once(r.opOn("renew", failure), action)
 			if !assert.True(t, eventually(soon, func() bool { return fault.Count() > 0 }), "%s: no renewal, %v", failure, lock.Err()) {
 				return
 			}
@@ -154,7 +154,7 @@ func TestServerRenewalContinuesAfterDisconnect(t *testing.T) {
 	for range 2 { // repeat with a new lock of the same name
 		lock := hold(t, lk, "a", ttl, redislock.WithWatchdog())
 		for range 3 {
-			renewals := r.nthRequest(1, r.opOn("tick", "a"))
+			renewals := r.nthRequest(1, r.opOn("renew", "a"))
 			r.relay.Cut()
 			r.await(t, renewals, "renewal after the connections were cut")
 			require.NoError(t, lock.Err())
@@ -344,7 +344,7 @@ func TestServerReloadsForgottenScripts(t *testing.T) {
 		assert.Empty(t, r.value(t, "a"))
 	}
 	t.Run("renewal", func(t *testing.T) {
-		evalsha := redisserver.And(redisserver.Command("evalsha"), r.opOn("tick", "b"))
+		evalsha := redisserver.And(redisserver.Command("evalsha"), r.opOn("renew", "b"))
 		forgotten := r.relay.Always(evalsha, redisserver.ReplyWith("-NOSCRIPT No matching script. Please use EVAL.\r\n"))
 		lock := hold(t, lk, "b", 300*time.Millisecond, redislock.WithWatchdog())
 		r.await(t, r.nthRequest(4, evalsha), "renewals")

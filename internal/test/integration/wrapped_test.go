@@ -47,7 +47,7 @@ func TestServerDetectsWrappedClusterClient(t *testing.T) {
 			assert.Positive(t, requests.Load(), "requests bypassed the wrapper")
 		})
 	}
-	followed := c.Nodes()[0]
+	replicated := c.Nodes()[0]
 	for _, s := range c.Nodes()[1:3] {
 		for _, replica := range c.Replicas(t, s) {
 			replica.Kill()
@@ -61,7 +61,7 @@ func TestServerDetectsWrappedClusterClient(t *testing.T) {
 				for _, s := range c.Nodes()[:3] {
 					name := c.nameOn(t, s, fmt.Sprint(kind, round))
 					lock, err := lk.TryAcquire(ctx, name, time.Minute)
-					if s == followed {
+					if s == replicated {
 						require.NoError(t, err, "this primary has a replica")
 						require.NoError(t, lock.Release(ctx))
 						continue
