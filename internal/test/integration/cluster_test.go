@@ -104,21 +104,11 @@ func (c *clusterRig) awaitFree(t testing.TB, name string) {
 }
 
 // startWaiter starts an Acquire and returns once its ticket is queued.
-func (c *clusterRig) startWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) func(testing.TB) (*redislock.Lock, error) {
+func (c *clusterRig) startWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) pendingLock {
 	t.Helper()
 	before := c.queued(name)
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(ctx, name, ttl, opts...) })
 	require.Eventually(t, func() bool { return c.queued(name) > before }, soon, tick, "no ticket in the queue for %q", name)
-	return wait
-}
-
-// startLocalWaiter starts an Acquire and returns once it has joined lk's local
-// queue.
-func startLocalWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) func(testing.TB) (*redislock.Lock, error) {
-	t.Helper()
-	watched := &spyContext{Context: ctx, waiting: make(chan struct{})}
-	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(watched, name, ttl, opts...) })
-	awaitWithin(t, watched.waiting, soon, "local waiter")
 	return wait
 }
 
@@ -127,27 +117,15 @@ func startLocalWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, n
 func commandCalls(t testing.TB, servers []*redisserver.Server, commands ...string) (calls int) {
 	t.Helper()
 	for _, s := range servers {
-		for line := range strings.Lines(s.Do(t, "info", "commandstats").(string)) {
-			for _, command := range commands {
-				var n int
-				if _, err := fmt.Sscanf(line, "cmdstat_"+command+":calls=%d", &n); err == nil {
-					calls += n
-				}
-			}
-		}
+		calls += countCalls(s.Do(t, "info", "commandstats").(string), commands)
 	}
 	return calls
 }
 
 // subscribers returns the number of subscribed connections.
-func subscribers(t testing.TB, s *redisserver.Server) (n int) {
+func subscribers(t testing.TB, s *redisserver.Server) int {
 	t.Helper()
-	for line := range strings.Lines(s.Do(t, "client", "list").(string)) {
-		if !strings.Contains(line, " sub=0 psub=0 ") {
-			n++
-		}
-	}
-	return n
+	return len(subscriberIDs(s.Do(t, "client", "list").(string)))
 }
 
 // nameOn returns a lock name that maps to the primary s.
@@ -233,12 +211,12 @@ func TestServerClusterKeysOfALockShareASlot(t *testing.T) {
 		})
 	}
 
-	t.Run("every method", func(t *testing.T) { c.everyMethod(t) })
-	t.Run("handoff on every node", func(t *testing.T) { c.handoffOnEveryNode(t) })
-	t.Run("one subscription for each node", func(t *testing.T) { c.oneSubscriptionPerNode(t) })
-	t.Run("a turn costs one request", func(t *testing.T) { c.turns(t) })
-	t.Run("scripts flushed", func(t *testing.T) { c.flushedScripts(t) })
-	t.Run("replicas run no scripts", func(t *testing.T) { c.readOnlyClients(t) })
+	t.Run("every method", c.everyMethod)
+	t.Run("handoff on every node", c.handoffOnEveryNode)
+	t.Run("one subscription for each node", c.oneSubscriptionPerNode)
+	t.Run("a turn costs one request", c.turns)
+	t.Run("scripts flushed", c.flushedScripts)
+	t.Run("replicas run no scripts", c.readOnlyClients)
 	assert.Empty(t, c.log.matching())
 }
 
@@ -282,7 +260,7 @@ func (c *clusterRig) handoffOnEveryNode(t *testing.T) {
 			released := time.Now()
 			assert.NoError(t, holder.Release(ctx))
 			last := holder
-			for _, wait := range []func(testing.TB) (*redislock.Lock, error){wait, own} {
+			for _, wait := range []pendingLock{wait, own} {
 				lock, err := wait(t)
 				if assert.NoError(t, err) {
 					assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
@@ -436,8 +414,7 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 		defer func() { c.options = nil }()
 		c.moveWithWaiters(t, func(t testing.TB, key string) { c.Failover(t, key) })
 	})
-	assert.Empty(t, c.log.matching("lock lost"))
-	assert.Empty(t, c.log.matching("nothing to release"))
+	assert.Empty(t, c.log.losses())
 	t.Run("half migrated", c.halfMigrated)
 	t.Run("cleanup during migration", c.cleanupDuringMigration)
 	t.Run("removal during migration", c.removalDuringMigration)
@@ -463,7 +440,7 @@ func (c *clusterRig) moveWithWaiters(t *testing.T, move func(t testing.TB, key s
 	ctx, name := t.Context(), "moved "+t.Name()
 	holders, others := c.slowPoller(t), []*redislock.Locker{c.slowPoller(t), c.slowPoller(t)}
 	holder := hold(t, holders, name, ttl, redislock.WithWatchdog())
-	waits := []func(testing.TB) (*redislock.Lock, error){
+	waits := []pendingLock{
 		c.startWaiter(ctx, t, others[0], name, time.Minute, redislock.WithWatchdog()),
 		c.startWaiter(ctx, t, others[1], name, time.Minute),
 		startLocalWaiter(ctx, t, holders, name, time.Minute),
@@ -502,6 +479,20 @@ func (c *clusterRig) moveWithWaiters(t *testing.T, move func(t testing.TB, key s
 	assert.Greater(t, fences.greatest, holder.Fence())
 	c.awaitFree(t, name)
 	c.checkHandoff(t, name, holders, others[0])
+}
+
+// tryUntilAcquired calls TryAcquire until it succeeds or ctx is done, and
+// releases the lock.
+func tryUntilAcquired(ctx context.Context, lk *redislock.Locker, name string) error {
+	for {
+		lock, err := lk.TryAcquire(ctx, name, time.Minute)
+		if err == nil {
+			return lock.Release(ctx)
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // checkRecovered checks that a waiter acquired either promptly after the
@@ -629,7 +620,7 @@ func (c *clusterRig) halfMigrated(t *testing.T) {
 			m.Finish(t)
 			finished := time.Now()
 			first := make(chan *redislock.Lock, 2)
-			for _, wait := range []func(testing.TB) (*redislock.Lock, error){wait, own} {
+			for _, wait := range []pendingLock{wait, own} {
 				go func() {
 					lock, err := wait(t)
 					assert.NoError(t, err)
@@ -784,17 +775,7 @@ func (c *clusterRig) losePrimary(t *testing.T, way string, lose, restore func(*r
 			t.Logf("%s: %s", what, time.Since(lost))
 		}()
 	}
-	watch("new acquisition", func() error {
-		for {
-			lock, err := fresh.TryAcquire(ctx, tag+"new", time.Minute)
-			if err == nil {
-				return lock.Release(ctx)
-			}
-			if ctx.Err() != nil {
-				return err
-			}
-		}
-	})
+	watch("new acquisition", func() error { return tryUntilAcquired(ctx, fresh, tag+"new") })
 	watch("waiter for an expiring lock", func() error {
 		lock, err := second(t)
 		if err == nil {

@@ -256,23 +256,26 @@ func TestServerCleanupAfterPause(t *testing.T) {
 
 var errCallback = errors.New("fn failed")
 
+// A withLockFunc is WithLock with its name and TTL already bound.
+type withLockFunc = func(context.Context, func(context.Context, *redislock.Lock) error) error
+
 // earlyExits are the ways in which a WithLock callback can exit early.
-var earlyExits = map[string]func(ctx context.Context, cancel context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error{
-	"fn fails": func(ctx context.Context, _ context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
+var earlyExits = map[string]func(ctx context.Context, cancel context.CancelFunc, with withLockFunc) error{
+	"fn fails": func(ctx context.Context, _ context.CancelFunc, with withLockFunc) error {
 		return with(ctx, func(context.Context, *redislock.Lock) error { return errCallback })
 	},
-	"ctx is canceled": func(ctx context.Context, cancel context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
+	"ctx is canceled": func(ctx context.Context, cancel context.CancelFunc, with withLockFunc) error {
 		return with(ctx, func(held context.Context, _ *redislock.Lock) error {
 			cancel()
 			<-held.Done()
 			return held.Err()
 		})
 	},
-	"fn panics": func(ctx context.Context, _ context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) (err error) {
+	"fn panics": func(ctx context.Context, _ context.CancelFunc, with withLockFunc) (err error) {
 		defer func() { err, _ = recover().(error) }()
 		return with(ctx, func(context.Context, *redislock.Lock) error { panic(errCallback) })
 	},
-	"fn calls Goexit": func(ctx context.Context, _ context.CancelFunc, with func(context.Context, func(context.Context, *redislock.Lock) error) error) error {
+	"fn calls Goexit": func(ctx context.Context, _ context.CancelFunc, with withLockFunc) error {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)

@@ -260,8 +260,7 @@ func TestServerMutualExclusionHoldsUnderChaos(t *testing.T) {
 	assert.Greater(t, h.counted.Load(), int64(sections))
 	assert.Positive(t, h.foreign.Load())
 	t.Logf("%d sections, %d by the foreign client; %d connections killed", h.sections, h.foreign.Load(), kills)
-	assert.Empty(t, r.log.matching("lock lost"))
-	assert.Empty(t, r.log.matching("nothing to release"))
+	assert.Empty(t, r.log.losses())
 }
 
 func named(name string) func(*redis.Options) {

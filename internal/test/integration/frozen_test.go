@@ -47,7 +47,6 @@ func stoppedWaiters(t *testing.T, r *rig, n int, ttl time.Duration) frozen {
 func partitionedWaiters(t *testing.T, r *rig, n int, ttl time.Duration) frozen {
 	relay := redisserver.NewRelay(t, r.server.Addr())
 	ctx, cancel := context.WithCancel(t.Context())
-	t.Cleanup(cancel)
 	served := make(chan error, n)
 	var waiters sync.WaitGroup
 	t.Cleanup(waiters.Wait)
@@ -148,7 +147,7 @@ func TestServerFrozenWaitersBehindMinHold(t *testing.T) {
 			defer f.thaw()
 			require.NoError(t, holder.Release(ctx))
 			require.Less(t, time.Since(granted), minHold, "the machine is too busy for this test")
-			for _, wait := range []func(testing.TB) (*redislock.Lock, error){first, second} {
+			for _, wait := range []pendingLock{first, second} {
 				lock, err := wait(t)
 				require.NoError(t, err)
 				assert.GreaterOrEqual(t, redisserver.ServerElapsed(requested, time.Now()), minHold-tick)
@@ -177,7 +176,7 @@ func TestServerQueueOrderSurvivesExpiry(t *testing.T) {
 			r := newRig(t)
 			ctx := t.Context()
 			holder := hold(t, r.locker(t), "a", time.Minute)
-			var waits []func(testing.TB) (*redislock.Lock, error)
+			var waits []pendingLock
 			for range waiters {
 				waits = append(waits, r.startWaiter(ctx, t, r.poller(t), "a", time.Minute))
 			}

@@ -56,7 +56,8 @@ func TestServerReleaseRacingEnqueueIsNotMissed(t *testing.T) {
 			lock, err := wait(t)
 			assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
 			rule.Release()
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 			r.awaitFree(t, name, cleanupTimeout)
 		})
 	}
@@ -73,7 +74,7 @@ func TestServerWaiterAcquiresOnlyAfterRelease(t *testing.T) {
 			holder := hold(t, holders, name, 900*time.Millisecond, redislock.WithWatchdog())
 			bounded, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
-			wait := r.startLocalWaiter(bounded, t, waiter, name, time.Second)
+			wait := startLocalWaiter(bounded, t, waiter, name, time.Second)
 			got := make(chan struct{})
 			var lock *redislock.Lock
 			var err error
@@ -85,7 +86,8 @@ func TestServerWaiterAcquiresOnlyAfterRelease(t *testing.T) {
 			r.await(t, got, "waiter with the lock")
 			assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
 			assert.Greater(t, time.Until(lock.Until()), 600*time.Millisecond)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 		})
 	}
 	r.awaitClean(t)
@@ -100,9 +102,9 @@ func TestServerCanceledWaiterLeavesNoTicket(t *testing.T) {
 		t.Run(ending, func(t *testing.T) {
 			ctx, cancel := end(300 * time.Millisecond)
 			defer cancel()
-			waits := []func(testing.TB) (*redislock.Lock, error){
-				r.startLocalWaiter(ctx, t, lk, "a", time.Minute), r.startLocalWaiter(ctx, t, lk, "a", time.Minute),
-				r.startLocalWaiter(ctx, t, r.slowPoller(t), "a", time.Minute),
+			waits := []pendingLock{
+				startLocalWaiter(ctx, t, lk, "a", time.Minute), startLocalWaiter(ctx, t, lk, "a", time.Minute),
+				startLocalWaiter(ctx, t, r.slowPoller(t), "a", time.Minute),
 			}
 			for place, wait := range waits {
 				var err error
@@ -130,9 +132,9 @@ func TestServerRetriedReleaseHandsOffOnce(t *testing.T) {
 				name, ctx := t.Name(), t.Context()
 				lk := r.locker(parent, shortTimeouts)
 				holder := hold(t, lk, name, time.Minute)
-				var wait func(testing.TB) (*redislock.Lock, error)
+				var wait pendingLock
 				if local {
-					wait = r.startLocalWaiter(ctx, t, lk, name, time.Minute)
+					wait = startLocalWaiter(ctx, t, lk, name, time.Minute)
 				} else {
 					wait = r.startWaiter(ctx, t, r.slowPoller(parent), name, time.Minute)
 				}
@@ -144,13 +146,12 @@ func TestServerRetriedReleaseHandsOffOnce(t *testing.T) {
 				assert.LessOrEqual(t, redisserver.Since(released), 600*time.Millisecond)
 				require.NoError(t, err)
 				assert.Greater(t, lock.Fence(), holder.Fence())
-				r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, nil })
+				r.checkAndRelease(t, lock)
 			})
 		}
 	}
 	r.awaitClean(t)
-	assert.Empty(t, r.log.matching("lock lost"))
-	assert.Empty(t, r.log.matching("nothing to release"))
+	assert.Empty(t, r.log.losses())
 }
 
 func TestServerLocalWaitersAreFIFO(t *testing.T) {
@@ -162,9 +163,9 @@ func TestServerLocalWaitersAreFIFO(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			ctx := t.Context()
 			holder := hold(t, holders, kind, time.Minute)
-			waits := make([]func(testing.TB) (*redislock.Lock, error), goroutines)
+			waits := make([]pendingLock, goroutines)
 			for i := range waits {
-				waits[i] = r.startLocalWaiter(ctx, t, lk, kind, time.Minute)
+				waits[i] = startLocalWaiter(ctx, t, lk, kind, time.Minute)
 			}
 			attempts := r.relay.Requests(r.opOn("acquire", kind))
 			if kind == "behind a local holder" {
@@ -196,11 +197,11 @@ func TestServerProcessesTakeTurns(t *testing.T) {
 	for p := range processes {
 		lk := r.slowPoller(t)
 		for i := range goroutines {
-			var wait func(testing.TB) (*redislock.Lock, error)
+			var wait pendingLock
 			if i == 0 {
 				wait = r.startWaiter(ctx, t, lk, "a", time.Minute)
 			} else {
-				wait = r.startLocalWaiter(ctx, t, lk, "a", time.Minute)
+				wait = startLocalWaiter(ctx, t, lk, "a", time.Minute)
 			}
 			wg.Go(func() {
 				lock, err := wait(t)
@@ -242,15 +243,15 @@ func TestServerHandoffPreservesWaiterOptions(t *testing.T) {
 	for kind, from := range map[string]*redislock.Locker{"from the same process": lk, "from another process": holders} {
 		t.Run(kind, func(t *testing.T) {
 			holder := hold(t, from, kind, time.Minute)
-			var waits []func(testing.TB) (*redislock.Lock, error)
+			var waits []pendingLock
 			for _, w := range requests {
 				watchdog := redislock.WithoutWatchdog()
 				if w.watchdog {
 					watchdog = redislock.WithWatchdog()
 				}
-				waits = append(waits, r.startLocalWaiter(ctx, t, lk, kind, w.ttl, watchdog, redislock.WithMetadata(w.metadata)))
+				waits = append(waits, startLocalWaiter(ctx, t, lk, kind, w.ttl, watchdog, redislock.WithMetadata(w.metadata)))
 			}
-			rival := r.startLocalWaiter(ctx, t, holders, kind, time.Minute) // forces some handoffs through the Redis queue
+			rival := startLocalWaiter(ctx, t, holders, kind, time.Minute) // forces some handoffs through the Redis queue
 			rivalServed := goCall(func() (*redislock.Lock, error) { return r.finishWaiter(t, rival), nil })
 			require.NoError(t, holder.Release(ctx))
 			for i, wait := range waits {
@@ -305,7 +306,7 @@ func TestServerRestartWithWaiters(t *testing.T) {
 				}
 				// If the queue was lost, the waiters retry in arbitrary order.
 				var wg sync.WaitGroup
-				for _, wait := range []func(testing.TB) (*redislock.Lock, error){first, second} {
+				for _, wait := range []pendingLock{first, second} {
 					wg.Go(func() {
 						lock, err := wait(t)
 						if assert.NoError(t, err) {
@@ -435,10 +436,10 @@ func TestServerForeignLockBetweenHandoffs(t *testing.T) {
 	theirs := r.server.Client(t)
 	for round := range 3 {
 		require.True(t, theirs.SetNX(ctx, keyOf("a"), "theirs", time.Minute).Val(), round)
-		var waits []func(testing.TB) (*redislock.Lock, error)
+		var waits []pendingLock
 		for range 3 {
 			lk := r.poller(t)
-			waits = append(waits, r.startWaiter(ctx, t, lk, "a", time.Minute), r.startLocalWaiter(ctx, t, lk, "a", time.Minute))
+			waits = append(waits, r.startWaiter(ctx, t, lk, "a", time.Minute), startLocalWaiter(ctx, t, lk, "a", time.Minute))
 		}
 		assert.Equal(t, "theirs", r.value(t, "a"))
 		require.Equal(t, int64(1), deleteIf.Run(ctx, theirs, []string{keyOf("a")}, "theirs").Val())

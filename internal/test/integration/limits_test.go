@@ -250,7 +250,8 @@ func TestServerForgedTickets(t *testing.T) {
 			require.NoError(t, holder.Release(ctx))
 			lock, err := wait(t)
 			assert.LessOrEqual(t, redisserver.Since(released), soon)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 			require.NoError(t, r.direct.Del(ctx, queueOf(name)).Err())
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -96,7 +95,7 @@ func TestServerMinHoldOutlivesClient(t *testing.T) {
 	require.NoError(t, client.Close())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	next, err := redislock.New(r.server.Client(t, func(*redis.Options) {})).Acquire(ctx, "a", time.Minute)
+	next, err := redislock.New(r.server.Client(t)).Acquire(ctx, "a", time.Minute)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, redisserver.ServerElapsed(granted, time.Now()), 1900*time.Millisecond)
 	require.Greater(t, next.Fence(), lock.Fence())

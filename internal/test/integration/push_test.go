@@ -163,7 +163,7 @@ func TestServerPollRecoversLostPush(t *testing.T) {
 			assert.True(t, pushes.count(&pushes.dropped)(), "no push was lost")
 			assert.Greater(t, lock.Fence(), holder.Fence())
 			assert.Greater(t, time.Until(lock.Until()), 9*time.Second)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, nil })
+			r.checkAndRelease(t, lock)
 		})
 	}
 	r.awaitClean(t)
@@ -186,7 +186,8 @@ func TestServerDetectsClosedSubscription(t *testing.T) {
 			cut.Wait()
 			lock, err := wait(t)
 			assert.LessOrEqual(t, redisserver.Since(begin), 2*wakeUp)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 		}
 	})
 	t.Run("release while unsubscribed", func(t *testing.T) {
@@ -202,7 +203,8 @@ func TestServerDetectsClosedSubscription(t *testing.T) {
 		r.relay.Refuse(false)
 		lock, err := wait(t)
 		assert.LessOrEqual(t, redisserver.Since(released), 500*time.Millisecond+wakeUp, "the waiter should poll while unsubscribed")
-		r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+		require.NoError(t, err)
+		r.checkAndRelease(t, lock)
 	})
 	t.Run("pushes resume", func(t *testing.T) {
 		name := t.Name()
@@ -219,7 +221,8 @@ func TestServerDetectsClosedSubscription(t *testing.T) {
 		require.NoError(t, holder.Release(ctx))
 		lock, err := wait(t)
 		assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
-		r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+		require.NoError(t, err)
+		r.checkAndRelease(t, lock)
 	})
 	r.awaitClean(t)
 	assert.Empty(t, r.log.matching("refuses"))
@@ -246,7 +249,8 @@ func TestServerDetectsStalledSubscription(t *testing.T) {
 			require.NoError(t, holder.Release(t.Context()))
 			lock, err := wait(t)
 			assert.LessOrEqual(t, redisserver.Since(released), how.within)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 
 			holder = hold(t, r.locker(t), name, time.Minute)
 			wait = r.startWaiter(t.Context(), t, lk, name, time.Minute)
@@ -270,7 +274,8 @@ func TestServerHandoffAfterPause(t *testing.T) {
 	require.NoError(t, holder.Release(t.Context()))
 	lock, err := wait(t)
 	assert.LessOrEqual(t, redisserver.Since(released), time.Second)
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
 	r.awaitClean(t)
 }
 
@@ -380,7 +385,8 @@ func TestServerForgedGrantsAreRejected(t *testing.T) {
 	require.NoError(t, holder.Release(ctx))
 	r.await(t, got, "real grant")
 	done.Wait()
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
 	r.awaitClean(t)
 }
 
@@ -424,7 +430,8 @@ func TestServerMessageFloodIsIgnored(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, holder.Release(ctx))
 	lock, err := wait(t) // the grant arrives after the flood
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
 	assert.LessOrEqual(t, r.relay.Requests(redisserver.Any())-before, 20, "expected only releases, scheduled polls and pings")
 	r.awaitClean(t)
 }
@@ -446,12 +453,13 @@ func TestServerRefusedSubscriptionMakesWaitersPoll(t *testing.T) {
 			lk, ctx := r.slowPoller(t), t.Context()
 			holder := hold(t, r.locker(t), "a", time.Minute)
 			first := r.startPollingWaiter(ctx, t, lk, "a", time.Minute)
-			second := r.startLocalWaiter(ctx, t, lk, "a", time.Minute)
+			second := startLocalWaiter(ctx, t, lk, "a", time.Minute)
 			released := time.Now()
 			require.NoError(t, holder.Release(ctx))
 			lock, err := first(t)
 			assert.LessOrEqual(t, redisserver.Since(released), 500*time.Millisecond+wakeUp)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 			r.finishWaiter(t, second)
 			require.NoError(t, r.direct.Set(ctx, keyOf("a"), "other", 0).Err())
 			wait := r.startPollingWaiter(ctx, t, lk, "a", time.Minute)
@@ -481,9 +489,9 @@ func TestServerClosedClientFailsQueuedWaiters(t *testing.T) {
 	client := r.relay.Client(t)
 	lk := r.lockerWith(client)
 	holder := hold(t, r.locker(t), "a", time.Minute)
-	waits := []func(testing.TB) (*redislock.Lock, error){r.startWaiter(t.Context(), t, lk, "a", time.Minute)}
+	waits := []pendingLock{r.startWaiter(t.Context(), t, lk, "a", time.Minute)}
 	for range 3 {
-		waits = append(waits, r.startLocalWaiter(t.Context(), t, lk, "a", time.Minute))
+		waits = append(waits, startLocalWaiter(t.Context(), t, lk, "a", time.Minute))
 	}
 	require.NoError(t, client.Close())
 	closed := time.Now()

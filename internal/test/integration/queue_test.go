@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -208,7 +209,8 @@ func TestServerSkipsTicketsOfKilledProcesses(t *testing.T) {
 			require.NoError(t, holder.Release(ctx))
 			lock, err := wait(t)
 			assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
-			r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+			require.NoError(t, err)
+			r.checkAndRelease(t, lock)
 			assert.Zero(t, r.queued("a"))
 			for range c.lines {
 				assert.Fail(t, "a killed process acquired the lock")
@@ -235,7 +237,7 @@ func TestServerKilledHolderAndWaiters(t *testing.T) {
 	lock, err := wait(t)
 	require.NoError(t, err)
 	assert.LessOrEqual(t, redisserver.Since(due), wakeUp)
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, nil })
+	r.checkAndRelease(t, lock)
 }
 
 // A grant to a frozen waiter blocks the others for one lease. When that waiter
@@ -276,10 +278,15 @@ func TestServerFrozenHeadForfeitsGrant(t *testing.T) {
 
 // requests returns how often the server has executed the commands. INFO also
 // counts calls from scripts, so pass only commands that clients send.
-func (r *rig) requests(t testing.TB, commands ...string) (calls int) {
+func (r *rig) requests(t testing.TB, commands ...string) int {
 	t.Helper()
 	stats, err := r.direct.Info(context.Background(), "commandstats").Result()
 	require.NoError(t, err)
+	return countCalls(stats, commands)
+}
+
+// countCalls sums the calls of the commands in an INFO commandstats reply.
+func countCalls(stats string, commands []string) (calls int) {
 	for line := range strings.Lines(stats) {
 		for _, command := range commands {
 			var n int
@@ -296,7 +303,6 @@ var clientCommands = []string{"eval", "evalsha", "subscribe", "unsubscribe", "pi
 // contenders are goroutines on several Lockers that take turns on one lock
 // until they reach maxTurns.
 type contenders struct {
-	lockers  []*redislock.Locker
 	counts   [][]int // by Locker and goroutine; guarded by the lock
 	turns    int     // guarded by the lock
 	inside   int     // guarded by the lock
@@ -314,7 +320,6 @@ func (r *rig) startContenders(t *testing.T, processes, goroutines, maxTurns int,
 	c := &contenders{maxTurns: maxTurns, cancel: cancel}
 	for p := range processes {
 		lk := r.lockerWith(r.server.Client(t))
-		c.lockers = append(c.lockers, lk)
 		c.counts = append(c.counts, make([]int, goroutines))
 		for g := range goroutines {
 			first := &spyContext{Context: ctx, waiting: make(chan struct{})}
@@ -392,10 +397,7 @@ func TestServerTurnsAreFairAndCostOneRequest(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(shape.processes, "x", shape.goroutines), func(t *testing.T) {
 			r := newRig(t)
-			turns := 200 * shape.processes * shape.goroutines
-			if turns < 1000 {
-				turns = 1000
-			}
+			turns := max(1000, 200*shape.processes*shape.goroutines)
 			holder := hold(t, r.locker(t), "hot", time.Minute)
 			c := r.startContenders(t, shape.processes, shape.goroutines, turns, 10*time.Second)
 			before := r.requests(t, clientCommands...)
@@ -417,10 +419,7 @@ func TestServerTurnsAreFairAndCostOneRequest(t *testing.T) {
 			assert.LessOrEqual(t, each, shape.requests)
 			for who, counts := range map[string][]int{"goroutines": all, "processes": processes} {
 				assert.GreaterOrEqual(t, fairness(counts), shape.jain, who)
-				least, most := counts[0], counts[0]
-				for _, n := range counts {
-					least, most = min(least, n), max(most, n)
-				}
+				least, most := slices.Min(counts), slices.Max(counts)
 				if shape.requests < 2 { // otherwise the shares depend on timing
 					// A goroutine that requeues slowly misses a turn: about one
 					// in twenty on a busy machine.

@@ -129,10 +129,10 @@ func TestServerReplicasHaveTheLock(t *testing.T) {
 	for kind, to := range map[string]*redislock.Locker{"another process": other, "the same process": lk} {
 		t.Run("after a handoff to "+kind, func(t *testing.T) {
 			holder := hold(t, lk, kind, time.Minute)
-			var get func(testing.TB) (*redislock.Lock, error)
+			var get pendingLock
 			if to == lk {
 				polled := r.nthRequest(1, r.opOn("acquire", kind))
-				get = r.startLocalWaiter(ctx, t, to, kind, time.Minute)
+				get = startLocalWaiter(ctx, t, to, kind, time.Minute)
 				r.await(t, polled, "poll by the local waiter")
 			} else {
 				get = r.startWaiter(ctx, t, to, kind, time.Minute)
@@ -210,12 +210,12 @@ func TestServerStalledReplicas(t *testing.T) {
 	t.Run("a waiter fails, and the next one has its turn", func(t *testing.T) {
 		plain := r.slowPoller(t)
 		holder := hold(t, plain, "b", time.Minute)
-		waits := []func(testing.TB) (*redislock.Lock, error){
+		waits := []pendingLock{
 			r.startWaiter(ctx, t, one, "b", time.Minute),
-			r.startLocalWaiter(ctx, t, one, "b", time.Minute),
+			startLocalWaiter(ctx, t, one, "b", time.Minute),
 			r.startWaiter(ctx, t, two, "b", time.Minute),
 		}
-		last := r.startLocalWaiter(ctx, t, plain, "b", time.Minute)
+		last := startLocalWaiter(ctx, t, plain, "b", time.Minute)
 		released := time.Now()
 		require.NoError(t, holder.Release(ctx))
 		lock, err := last(t)
@@ -239,7 +239,7 @@ func TestServerStalledReplicas(t *testing.T) {
 			} else {
 				holder = hold(t, holders, kind, time.Minute)
 			}
-			wait := r.startLocalWaiter(ctx, t, two, kind, time.Minute)
+			wait := startLocalWaiter(ctx, t, two, kind, time.Minute)
 			if kind == "pushed" {
 				require.Eventually(t, func() bool { return r.queued(kind) == 1 }, soon, tick)
 			}

@@ -182,14 +182,7 @@ func (r *rig) opOn(op, name string) redisserver.Match {
 // forLock matches requests for the named lock.
 func forLock(name string) redisserver.Match {
 	key := keyOf(name)
-	return func(args []string) bool {
-		for _, arg := range args[1:] {
-			if arg == key {
-				return true
-			}
-		}
-		return false
-	}
+	return func(args []string) bool { return slices.Contains(args[1:], key) }
 }
 
 func keyOf(name string) string   { return "lock:" + name }
@@ -218,13 +211,8 @@ func (r *rig) inboxes() []string {
 }
 
 // subscribers returns the number of subscribed connections.
-func (r *rig) subscribers() (n int) {
-	for line := range strings.Lines(r.direct.ClientList(context.Background()).Val()) {
-		if !strings.Contains(line, " sub=0 psub=0 ") {
-			n++
-		}
-	}
-	return n
+func (r *rig) subscribers() int {
+	return len(subscriberIDs(r.direct.ClientList(context.Background()).Val()))
 }
 
 // nthRequest returns a channel that is closed once n more matching requests
@@ -451,6 +439,9 @@ func during[T any](t testing.TB, event <-chan struct{}, call func() (T, error), 
 	return wait(t)
 }
 
+// A pendingLock waits for the result of an acquisition started with goCall.
+type pendingLock = func(testing.TB) (*redislock.Lock, error)
+
 // goCall runs call in a new goroutine and returns a function that waits for its
 // result.
 func goCall[T any](call func() (T, error)) func(testing.TB) (T, error) {
@@ -494,11 +485,11 @@ func (c *spyContext) Err() error {
 
 // startLocalWaiter starts an Acquire and returns once it has joined lk's local
 // queue.
-func (r *rig) startLocalWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) func(testing.TB) (*redislock.Lock, error) {
+func startLocalWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) pendingLock {
 	t.Helper()
 	watched := &spyContext{Context: ctx, waiting: make(chan struct{})}
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(watched, name, ttl, opts...) })
-	r.await(t, watched.waiting, "local waiter")
+	awaitWithin(t, watched.waiting, soon, "local waiter")
 	return wait
 }
 
@@ -508,18 +499,23 @@ func (r *rig) slowPoller(t testing.TB, opts ...func(*redis.Options)) *redislock.
 	return r.lockerWith(r.relay.Client(t, opts...), redislock.WithPollInterval(time.Hour))
 }
 
-// finishWaiter waits for an acquisition, checks it against Redis and releases
-// the lock.
-func (r *rig) finishWaiter(t testing.TB, wait func(testing.TB) (*redislock.Lock, error)) *redislock.Lock {
+// finishWaiter waits for an acquisition and calls checkAndRelease.
+func (r *rig) finishWaiter(t testing.TB, wait pendingLock) *redislock.Lock {
 	t.Helper()
 	lock, err := wait(t)
 	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
+	return lock
+}
+
+// checkAndRelease checks that Redis agrees with lock, and releases it.
+func (r *rig) checkAndRelease(t testing.TB, lock *redislock.Lock) {
+	t.Helper()
 	require.NoError(t, lock.Err())
 	value := r.value(t, lock.Name())
 	assert.Equal(t, lock.Token(), strings.SplitN(value, " ", 2)[0], "the key holds another token")
 	assert.Equal(t, r.fence(t, lock.Name()), lock.Fence())
 	require.NoError(t, lock.Release(context.Background()))
-	return lock
 }
 
 // awaitClean waits until no lock, ticket or in-flight request remains.

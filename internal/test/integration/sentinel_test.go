@@ -35,7 +35,7 @@ func (d *sentinelRig) slowPoller(t testing.TB) *redislock.Locker {
 
 // startWaiter starts an Acquire and returns once its ticket is queued on the
 // current primary.
-func (d *sentinelRig) startWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration) func(testing.TB) (*redislock.Lock, error) {
+func (d *sentinelRig) startWaiter(ctx context.Context, t testing.TB, lk *redislock.Locker, name string, ttl time.Duration) pendingLock {
 	t.Helper()
 	direct := d.Primary(t).Client(t)
 	queued := func() int64 { return direct.ZCard(context.Background(), queueOf(name)).Val() }
@@ -104,17 +104,7 @@ func (d *sentinelRig) losePrimary(t *testing.T, name string, lose, restore func(
 			t.Logf("%s: %s", what, time.Since(lost))
 		}()
 	}
-	watch("new acquisition", func() error {
-		for {
-			lock, err := fresh.TryAcquire(ctx, name+" new", time.Minute)
-			if err == nil {
-				return lock.Release(ctx)
-			}
-			if ctx.Err() != nil {
-				return err
-			}
-		}
-	})
+	watch("new acquisition", func() error { return tryUntilAcquired(ctx, fresh, name+" new") })
 	watch("waiter for an expiring lock", func() error {
 		lock, err := second(t)
 		if err == nil {

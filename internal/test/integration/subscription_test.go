@@ -105,7 +105,8 @@ func TestServerMisroutedSubscriptionIsLoggedOnce(t *testing.T) {
 	require.NoError(t, holder.Release(ctx))
 	lock, err := wait(t)
 	assert.LessOrEqual(t, redisserver.Since(released), 500*time.Millisecond+wakeUp)
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
 
 	holder = hold(t, r.locker(t), "a", time.Minute)
 	wait = r.startPollingWaiter(ctx, t, lk, "a", time.Minute)
@@ -115,7 +116,8 @@ func TestServerMisroutedSubscriptionIsLoggedOnce(t *testing.T) {
 	released = time.Now()
 	lock, err = wait(t)
 	assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
-	r.finishWaiter(t, func(testing.TB) (*redislock.Lock, error) { return lock, err })
+	require.NoError(t, err)
+	r.checkAndRelease(t, lock)
 	assert.Len(t, r.log.matching(), 1)
 	assert.LessOrEqual(t, client.n.Load(), int64(7), "resubscribing should back off exponentially")
 	r.awaitUnsubscribed(t)
@@ -165,7 +167,7 @@ func TestServerDroppedSubscriptionsBackOff(t *testing.T) {
 	lk := r.lockerWith(r.relay.Client(t, proxy.install))
 	other := r.locker(t)
 	locks := make([]*redislock.Lock, names)
-	waits := make([]func(testing.TB) (*redislock.Lock, error), names)
+	waits := make([]pendingLock, names)
 	for i := range names {
 		locks[i] = hold(t, other, strconv.Itoa(i), time.Minute)
 		waits[i] = r.startWaiter(ctx, t, lk, strconv.Itoa(i), time.Minute)
@@ -211,7 +213,7 @@ func TestServerClusterMigrationKeepsOtherSubscriptions(t *testing.T) {
 	holder, waiter := locker(), locker()
 	names := []string{"{moves}", stays}
 	locks := make([]*redislock.Lock, len(names))
-	waits := make([]func(testing.TB) (*redislock.Lock, error), len(names))
+	waits := make([]pendingLock, len(names))
 	queued := func(name string) func() bool {
 		return func() bool { return client.ZCard(ctx, "lock:"+name+":queue").Val() == 1 }
 	}

@@ -15,24 +15,13 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/wrapped"
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// An opaqueClient hides a client from reflection.
-type opaqueClient func() redislock.Client
-
-func (c opaqueClient) Process(ctx context.Context, cmd redis.Cmder) error {
-	return c().Process(ctx, cmd)
-}
-
-func (c opaqueClient) Pipeline() redis.Pipeliner { return c().Pipeline() }
-
-func (c opaqueClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	return c().Subscribe(ctx, channels...)
-}
-
-func opaque(client redislock.Client) opaqueClient {
-	return func() redislock.Client { return client }
+// opaque hides client from reflection.
+func opaque(client redis.UniversalClient) wrapped.Func {
+	return func() redis.UniversalClient { return client }
 }
 
 func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {

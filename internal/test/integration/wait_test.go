@@ -25,7 +25,7 @@ const (
 
 // startWaiter starts an Acquire and returns once its ticket is queued. lk must
 // not already hold or be waiting for name.
-func (r *rig) startWaiter(ctx context.Context, t *testing.T, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) func(testing.TB) (*redislock.Lock, error) {
+func (r *rig) startWaiter(ctx context.Context, t *testing.T, lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) pendingLock {
 	t.Helper()
 	before := r.queued(name)
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(ctx, name, ttl, opts...) })
@@ -53,7 +53,7 @@ func (r *rig) awaitReply(t testing.TB, match redisserver.Match, what string) {
 
 // startPollingWaiter starts an Acquire that cannot subscribe, and returns once
 // it has made more attempts than a subscribed waiter would.
-func (r *rig) startPollingWaiter(ctx context.Context, t *testing.T, lk *redislock.Locker, name string, ttl time.Duration) func(testing.TB) (*redislock.Lock, error) {
+func (r *rig) startPollingWaiter(ctx context.Context, t *testing.T, lk *redislock.Locker, name string, ttl time.Duration) pendingLock {
 	t.Helper()
 	// Count only EVALSHA: the EVAL after a restart belongs to the same attempt.
 	polled := r.nthRequest(4, redisserver.And(redisserver.Command("evalsha"), r.opOn("acquire", name)))
@@ -115,7 +115,7 @@ func TestServerWaiterAcquiresAfterHolderDies(t *testing.T) {
 			subscribed, leave := context.WithCancel(ctx)
 			first := r.startWaiter(subscribed, t, waiter, vanished, time.Minute)
 			defer func() { leave(); _, _ = first(t) }()
-			waits := make(map[string]func(testing.TB) (*redislock.Lock, error))
+			waits := make(map[string]pendingLock)
 			for i := range holders { // enough to rule out lucky timing
 				name := fmt.Sprint(vanished, i)
 				hold(t, gone, name, ttl) // never renewed
@@ -146,7 +146,7 @@ func TestServerWaiterKeepsWaitingAfterLostRace(t *testing.T) {
 	r := newRig(t)
 	ctx := t.Context()
 	require.NoError(t, r.direct.Set(ctx, keyOf("a"), "foreign", 0).Err())
-	var waits []func(testing.TB) (*redislock.Lock, error)
+	var waits []pendingLock
 	for range 4 {
 		waits = append(waits, r.startWaiter(ctx, t, r.poller(t), "a", time.Minute))
 	}
@@ -277,7 +277,7 @@ func TestServerCancelDuringOutageIsNotContention(t *testing.T) {
 			warned := func() bool { return len(r.log.matching("waiting for a lock", name)) > 0 }
 			require.Eventually(t, warned, soon, tick)
 			cancel()
-			for place, wait := range map[string]func(testing.TB) (*redislock.Lock, error){"first": first, "second": second} {
+			for place, wait := range map[string]pendingLock{"first": first, "second": second} {
 				var err error
 				took := activeTime(func() { _, err = wait(t) })
 				require.ErrorIs(t, err, context.Canceled, place)
@@ -446,7 +446,7 @@ func TestServerClosedClientEndsWaitingAtOnce(t *testing.T) {
 	second := goCall(func() (*redislock.Lock, error) { return lk.Acquire(t.Context(), "a", time.Minute) })
 	require.NoError(t, client.Close())
 	closed := time.Now()
-	for _, wait := range []func(testing.TB) (*redislock.Lock, error){first, second} {
+	for _, wait := range []pendingLock{first, second} {
 		_, err := wait(t)
 		require.ErrorIs(t, err, redis.ErrClosed)
 		assert.NotErrorIs(t, err, redislock.ErrNotAcquired)

@@ -31,7 +31,7 @@ const (
 type Conn struct {
 	net      *Network
 	in, out  *stream
-	peer     *Conn
+	peer     *Conn // the server's end; nil on the server
 	isClient bool
 	once     sync.Once
 }

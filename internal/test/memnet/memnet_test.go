@@ -168,7 +168,6 @@ func TestRefusedConnections(t *testing.T) {
 }
 
 func TestFates(t *testing.T) {
-	until := make(chan struct{})
 	for kind, c := range map[memnet.Kind]struct {
 		arrives bool // at once
 		reply   error
@@ -181,7 +180,7 @@ func TestFates(t *testing.T) {
 		memnet.LateReply:   {true, os.ErrDeadlineExceeded},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			until = make(chan struct{})
+			until := make(chan struct{})
 			received := 0
 			n := memnet.New(func(c net.Conn) {
 				go func() {

@@ -126,7 +126,7 @@ func (n *Network) connect() *Conn {
 	}
 	up, down := newStream(n, ToServer), newStream(n, ToClient)
 	client, server := &Conn{net: n, in: down, out: up}, &Conn{net: n, in: up, out: down}
-	client.peer, server.peer = server, client
+	client.peer = server
 	client.isClient = true
 	n.conns = append(n.conns, client)
 	return client

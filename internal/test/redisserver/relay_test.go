@@ -574,7 +574,7 @@ func TestRelayEndsWithItsTest(t *testing.T) {
 	}
 	require.Eventually(t, func() bool {
 		list, _ := s.Do(t, "client", "list").(string)
-		return countLines(list) == 1 // Do's own connection
+		return strings.Count(list, "\n") == 1 // Do's own connection
 	}, testTimeout, time.Millisecond)
 }
 

@@ -2,6 +2,7 @@ package redisserver
 
 import (
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,17 +37,8 @@ func TestDoLeavesNoConnection(t *testing.T) {
 	s.Do(t, "ping")
 	require.Eventually(t, func() bool {
 		list, err := c.ClientList(testContext(t)).Result()
-		return err == nil && len(list) > 0 && list[len(list)-1] == '\n' && countLines(list) == 1
+		return err == nil && len(list) > 0 && list[len(list)-1] == '\n' && strings.Count(list, "\n") == 1
 	}, testTimeout, time.Millisecond)
-}
-
-func countLines(s string) (n int) {
-	for _, c := range s {
-		if c == '\n' {
-			n++
-		}
-	}
-	return n
 }
 
 func TestConfigReachesTheServer(t *testing.T) {

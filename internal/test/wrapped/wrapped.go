@@ -60,9 +60,6 @@ func NewBeside(client *redis.Client, shards *redis.ClusterClient) *Beside {
 	return &Beside{Client: client, shards: shards}
 }
 
-// Shards returns the cluster client, which is not used for locks.
-func (c *Beside) Shards() *redis.ClusterClient { return c.shards }
-
 func count(requests *atomic.Int64) {
 	if requests != nil {
 		requests.Add(1)
