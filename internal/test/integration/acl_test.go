@@ -73,8 +73,8 @@ func (r *rig) exercise(t *testing.T, lk, other *redislock.Locker, name string) e
 	if _, err := lk.Inspect(ctx, name); err != nil {
 		return err
 	}
-	if _, err := lk.Resume(ctx, name, "nobody's", time.Minute); err != nil && !isNotHeld(err) {
-		return err
+	if _, err := lk.Resume(ctx, name, "nobody's", time.Minute); !isNotHeld(err) {
+		return fmt.Errorf("resume with a wrong token: want ErrNotHeld, got %w", err)
 	}
 	lock, err := lk.Acquire(ctx, name, 900*time.Millisecond, redislock.WithWatchdog(), redislock.WithMetadata("who"))
 	if err != nil {
@@ -83,7 +83,7 @@ func (r *rig) exercise(t *testing.T, lk, other *redislock.Locker, name string) e
 	defer func() { _ = lock.Release(ctx) }()
 	for _, lk := range []*redislock.Locker{lk, other} {
 		if err := contend(ctx, lk, name); !isNotAcquired(err) {
-			return err
+			return fmt.Errorf("acquire while held: want ErrNotAcquired, got %w", err)
 		}
 	}
 	if _, err := lock.TTL(ctx); err != nil {
@@ -93,8 +93,11 @@ func (r *rig) exercise(t *testing.T, lk, other *redislock.Locker, name string) e
 		return err
 	}
 	before := lock.Until()
-	if !eventually(soon, func() bool { return lock.Until().After(before) || lock.Err() != nil }) || lock.Err() != nil {
-		return lock.Err()
+	if !eventually(soon, func() bool { return lock.Until().After(before) || lock.Err() != nil }) {
+		return errors.New("the lock was not renewed")
+	}
+	if err := lock.Err(); err != nil {
+		return err
 	}
 	if err := lock.Release(ctx); err != nil {
 		return err
@@ -320,8 +323,7 @@ func TestServerACLWithoutPing(t *testing.T) {
 	for try := 0; !pushed && try < 5; try++ {
 		name := "a" + strconv.Itoa(try)
 		pushed = r.grantIsPushed(t, holder, waiter, name, func() bool {
-			denied, err := r.direct.Do(t.Context(), "ACL", "LOG").Slice()
-			return err == nil && len(denied) > 0 && r.queued(name) > 0
+			return len(aclDenials(t, r.direct)) > 0 && r.queued(name) > 0
 		})
 	}
 	assert.True(t, pushed)

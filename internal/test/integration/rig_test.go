@@ -524,7 +524,9 @@ func (r *rig) awaitClean(t testing.TB) {
 	r.awaitNoLocks(t)
 	r.awaitIdle(t, cleanupTimeout)
 	queues := func() []string { return r.direct.Keys(context.Background(), "*:queue").Val() }
-	require.Eventually(t, func() bool { return len(queues()) == 0 }, soon, tick, "tickets are left in %v", queues())
+	if !eventually(soon, func() bool { return len(queues()) == 0 }) {
+		require.FailNow(t, "leaked tickets", "%v", queues())
+	}
 }
 
 // awaitUnsubscribed is like awaitClean but also waits for every inbox to close
