@@ -17,7 +17,7 @@ readonly TOPOLOGY_TESTS='Cluster|Sentinel|Replica|Primary'
 
 # Tests of behaviour that can differ between servers: permissions, errors,
 # expiry, replication, slots and what scripts may do.
-readonly SERVER_SPECIFIC_TESTS='ACL|TTLs|OutOfMemory|WrongType|Garbage|Replica|SameServer|ForgottenScripts|ServerMinHold$|DetachedLock|TakeTurns|SlotHasMoved|MovesAtOnce|WhileWaitedOn|FencesGrowWhatever|OtherLibraries|Check|Shared|Semaphore'
+readonly SERVER_SPECIFIC_TESTS='ACL|TTLs|OutOfMemory|WrongType|Garbage|Replica|SameServer|ForgottenScripts|ServerMinHold$|DetachedLock|TakeTurns|AfterSlotMove|AtomicSlotMigration|RestartWithWaiters|FencesGrowWhatever|OtherLibraries|Check|Shared|Semaphore'
 
 # Fail instead of skipping when a server is missing.
 export REDISLOCK_REQUIRE_REDIS=1 REDISLOCK_REQUIRE_POSTGRES=1
