@@ -221,3 +221,12 @@ func TestFates(t *testing.T) {
 		})
 	}
 }
+
+func TestEmptyWriteIsNotEOF(t *testing.T) {
+	onNetwork(t, func(t *testing.T, _ *memnet.Network, c *client) {
+		_, err := c.Write(nil)
+		require.NoError(t, err)
+		c.send(t, "a")
+		c.requireLine(t, "a", 0)
+	})
+}

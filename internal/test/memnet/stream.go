@@ -49,7 +49,7 @@ func (s *stream) write(b []byte, until <-chan struct{}) (int, error) {
 	switch {
 	case s.writeClosed || s.readClosed:
 		return 0, errClosed
-	case s.fate.Kind == LoseReply:
+	case len(b) == 0, s.fate.Kind == LoseReply:
 		return len(b), nil
 	case s.fate.Kind == CutReply:
 		b, s.writeClosed = nil, true
