@@ -20,12 +20,8 @@ import (
 // waits until the lock is granted, ctx ends or the [WithWait] limit is reached.
 // ctx limits only the wait: canceling it later does not release the lock.
 //
-// Calls on one Locker are served in order of arrival, and Lockers take turns.
-// Under overload, a call that is not expected to be served before its deadline
-// may be passed over. A release hands the lock directly to the next waiter,
-// which also checks Redis when the holder's lease ends and at least once per
-// [WithPollInterval]. If Redis denies subscriptions, it polls every 10 to 500
-// ms.
+// The caller must call [Lock.Release]. The lease is renewed only with
+// [WithWatchdog]. [Locker.WithLock] does both, and suits most uses.
 //
 // Acquire returns within 50 ms of the end of ctx. The error then matches
 // ctx.Err(), and also [ErrNotAcquired] if the lock was last seen held. A failed
@@ -33,6 +29,13 @@ import (
 // there is time, and otherwise in the background; see [Locker.Drain]. That
 // takes one or two round trips, or about a second after an outage of up to 15
 // seconds.
+//
+// Calls on one Locker are served in order of arrival, and Lockers take turns.
+// Under overload, a call that is not expected to be served before its deadline
+// may be passed over. A release hands the lock directly to the next waiter,
+// which also checks Redis when the holder's lease ends and at least once per
+// [WithPollInterval]. If Redis denies subscriptions, it polls every 10 to 500
+// ms.
 //
 // Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
 // once. A first request that fails in transit is sent up to three times, each
@@ -62,6 +65,8 @@ func (lk *Locker) TryAcquire(ctx context.Context, name string, ttl time.Duration
 	return a.try(ctx)
 }
 
+// acquire implements every call that may wait for one name. The requests are
+// sent by try or wait, and finish withdraws them if the call fails.
 func (lk *Locker) acquire(ctx context.Context, name string, ttl time.Duration, opts acquireOptions) (*Lock, error) {
 	a, err := lk.newAcquisition(ctx, opAcquire, name, ttl, opts)
 	if err != nil {
@@ -99,7 +104,7 @@ type acquisition struct {
 	// The remaining fields are used only by calls that wait.
 	waiter    waitq.Waiter
 	waitLimit *deadline.Limit // nil without WithWait
-	source    waitq.Source    // of a grant that an attempt has to confirm
+	source    waitq.Source    // origin of the grant that an attempt is confirming
 	gaveUp    bool            // ctx or waitLimit ended the wait
 	warned    bool            // an outage was logged
 }
@@ -222,8 +227,8 @@ func (a *acquisition) finish(ctx context.Context, lock *Lock, err error) (*Lock,
 	return a.emitResult(ctx, nil, a.failed(err))
 }
 
-// withdrawGrace is how much of its 50 ms a call that gives up spends on its
-// withdrawal.
+// withdrawGrace is how long a call that gives up waits for its withdrawal. The
+// call must still return within 50 ms.
 const withdrawGrace = 30 * time.Millisecond
 
 // awaitWithdrawal briefly waits until Redis has dropped the token. A process
@@ -235,7 +240,7 @@ func (a *acquisition) awaitWithdrawal(since time.Time) {
 		return
 	}
 	grace := withdrawGrace
-	if a.opts.among > 0 {
+	if a.opts.inSet {
 		grace /= 2 // a set also has to release its other locks
 	}
 	if a.waitLimit.Expired() {
@@ -243,7 +248,7 @@ func (a *acquisition) awaitWithdrawal(since time.Time) {
 	}
 	limit, cancel := context.WithDeadline(context.Background(), since.Add(grace))
 	defer cancel()
-	if handoff != nil { // it can put the token back, and is then withdrawn too
+	if handoff != nil { // it may grant or queue the token again
 		select {
 		case <-handoff:
 		case <-limit.Done():
@@ -261,7 +266,7 @@ func (a *acquisition) failed(err error) error {
 	if a.blocker != nil && errors.Is(err, ErrNotAcquired) {
 		e.Holder, e.Err = a.blocker.now(), refusedError{err, a.blocker.describe()}
 	}
-	if a.opts.toRun {
+	if a.opts.runsFn {
 		e.Err = notRunError{e.Err}
 	}
 	return e
@@ -270,7 +275,7 @@ func (a *acquisition) failed(err error) error {
 // emitResult reports the result to the observer and returns it unchanged.
 func (a *acquisition) emitResult(ctx context.Context, lock *Lock, err error) (*Lock, error) {
 	switch {
-	case a.observed == nil, a.opts.among > 0:
+	case a.observed == nil, a.opts.inSet: // a set reports its own result
 	case err != nil:
 		a.observed.refused(ctx, a.Token.Text, err)
 	default:
@@ -317,6 +322,8 @@ var (
 	errTokenReplaced  = fmt.Errorf("%w: it was resumed with a new token", ErrLost)
 )
 
+// resume extends the lease of token and returns a new handle for it. It fails
+// if this Locker starts to release the token in the meantime.
 func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err error) {
 	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true}
 	a.Metadata = ""

@@ -73,7 +73,7 @@ func (lk *Locker) acquireAll(ctx context.Context, names []string, ttl time.Durat
 		}
 		return &Locks{locks: []*Lock{lock}}, nil
 	}
-	opts.among = len(names)
+	opts.inSet = true
 	s := &setAcquisition{lk: lk, ttl: ttl, opts: opts, start: time.Now()}
 	err := s.prepare(ctx, names)
 	if err == nil {
@@ -272,7 +272,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		case errors.Is(e.err, ErrNotAcquired):
 			s.refusal = e.err
 		case overtime && ctx.Err() != nil && s.refusal != nil:
-			err = s.refusal // waiting used up the time, which is no outage
+			err = s.refusal // contention used up the time, not an outage
 		case err == nil && (!s.replied || !transport.IsOutage(e.err)):
 			err = e.err
 		}
@@ -283,8 +283,8 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 	return refused, err
 }
 
-// try makes one try with a new token. If ctx has ended, e.err keeps the result
-// of the previous try, which says more.
+// try tries the name once, with a new token. If ctx has ended, e.err keeps the
+// previous error, which is more informative.
 func (e *setEntry) try(ctx context.Context) {
 	if e.used {
 		a, err := e.lk.newAcquisition(ctx, opAcquire, e.name(), e.TTL, e.opts)

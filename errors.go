@@ -103,6 +103,7 @@ const (
 	opExtend  = "extend"
 	opTTL     = "ttl"
 	opRelease = "release"
+	opOnce    = "once"
 	opCheck   = "check"
 	opDrain   = "drain"
 	opHold    = "hold" // why a lock ended

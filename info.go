@@ -58,7 +58,7 @@ type Info struct {
 
 func newInfo(r protocol.InspectReply, name string) Info {
 	info := Info{Name: name, Fence: r.Fence, Waiters: int(r.Queue), Queue: r.Waiting}
-	if r.Left == -2 {
+	if r.Left == -2 { // the PTTL of a missing key
 		return info
 	}
 	v := protocol.ParseValue(r.Value)

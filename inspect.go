@@ -198,6 +198,7 @@ func (lk *Locker) Break(ctx context.Context, name string) (Info, error) {
 	return lk.remove(ctx, opBreak, name, scripts["break"])
 }
 
+// remove implements Revoke and Break, which differ only in their script.
 func (lk *Locker) remove(ctx context.Context, op, name string, script *transport.Script) (Info, error) {
 	keys, err := lk.keysFor(name)
 	if err != nil {

@@ -39,7 +39,7 @@ type Lock struct {
 	extending  chan struct{} // serializes Extend; allocated on demand
 	release    *release      // the latest release, or nil
 	siblings   []*Lock       // handles that a release has ended; see cleanUp
-	partial    bool          // it belongs to a set that is still being acquired
+	partial    bool          // the lock belongs to a set that is still being acquired
 	pinned     bool          // WithLock will release it; see awaitStopped
 	ownerless  bool          // see startFinalRelease
 	lossLogged bool
@@ -51,7 +51,7 @@ type Lock struct {
 
 // newLock returns the handle for a grant and starts tracking its lease.
 func (lk *Locker) newLock(a *acquisition, g waitq.Grant) *Lock {
-	inSet := a.opts.among > 0
+	inSet := a.opts.inSet
 	l := &Lock{
 		lk: lk, spec: a.Spec, fence: g.Fence, claim: a.claim, observed: a.observed,
 		granted: g.Server, partial: inSet,
@@ -82,7 +82,7 @@ func (l *Lock) activate(opts acquireOptions, age time.Duration) {
 	if opts.minHold > 0 {
 		l.minHold = opts.minHold + age
 	}
-	if opts.toRun {
+	if opts.runsFn {
 		l.pinned = true
 		l.lk.handles.SetPinned(l.spec.Token.Text, true)
 	}
@@ -233,7 +233,8 @@ func (l *Lock) report(err error) error {
 	return *l.reported.Load()
 }
 
-// cause is like Err, but lets a release still change the result to a loss.
+// cause is like Err but does not fix the result, so a release in flight can
+// still turn it into a loss.
 func (l *Lock) cause() error {
 	if err := l.reported.Load(); err != nil {
 		return *err
@@ -351,6 +352,8 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	return nil
 }
 
+// extend waits for any other Extend of l, and then makes attempts until one
+// decides the result.
 func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	if ctx.Err() != nil {
 		return transport.ContextError(ctx)
@@ -485,6 +488,7 @@ func (l *Lock) checkLease() {
 	}
 }
 
+// expiryCause explains why the lease ran out.
 func (l *Lock) expiryCause() *lossError {
 	if l.watchdog.pastMaxHold() {
 		return &lossError{why: "its lease ended, which was not renewed any more because of WithMaxHold"}
@@ -553,8 +557,8 @@ func (l *Lock) wakeWaiters() {
 	}
 }
 
-// recheck must follow the registration of l as the holder of a local queue, in
-// case l ended before that.
+// recheck wakes the waiters if l has already ended. Call it after registering l
+// as the holder of a local queue, which would have missed an earlier end.
 func (l *Lock) recheck() {
 	if cause, _ := l.term.Peek(); cause != nil {
 		l.wakeWaiters()

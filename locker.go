@@ -118,10 +118,10 @@ func New(client Client, opts ...Option) *Locker {
 //     majority is possible. If the result depends on unresponsive servers, the
 //     error names them instead, and Acquire waits for them.
 //   - Waiters are served in order and woken by the release, but also check every
-//     500 ms. Those without channel permissions poll, as do earlier releases. To
-//     give them a chance, a name that has had waiters for 5 seconds is left free
-//     for 40 ms each second. Once a poller has been seen, that rises to 100 ms
-//     out of every 350.
+//     500 ms. Those without channel permissions poll, as do older versions of
+//     this package. To give them a chance, a name that has had waiters for 5
+//     seconds is left free for 40 ms each second. Once a poller has been seen,
+//     that rises to 100 ms out of every 350.
 //   - A renewal or Extend succeeds if a majority still holds the token, and then
 //     retakes servers that have lost it. A lost majority is never restored.
 //   - [WithShared] is supported, and [WithLimit] is not.
@@ -214,8 +214,8 @@ func addrOf(client Client) (addr string) {
 	return addr
 }
 
-// newEngine returns the transport for client, which keeps any wrapper in the
-// path.
+// newEngine returns the transport for client. Requests go through client itself,
+// so that a wrapper sees them.
 func newEngine(d transport.Deployment, client Client, o *options) transport.Engine {
 	return transport.NewEngine(client, transport.Config{
 		Cluster: d.Cluster, Single: d.Single,
@@ -224,6 +224,7 @@ func newEngine(d transport.Deployment, client Client, o *options) transport.Engi
 	})
 }
 
+// init sets up the parts that are the same for every backend.
 func (lk *Locker) init(b backend.Backend, clustered bool, opts *options) {
 	lk.naming = protocol.Naming{Prefix: opts.prefix, Clustered: clustered}
 	lk.backend, lk.opts, lk.log = b, opts, opts.log
@@ -325,7 +326,7 @@ func (lk *Locker) undone(ctx context.Context, key, token string) {
 	lk.opts.observer.undone(ctx, lk.opts.prefix, key, token)
 }
 
-// pushed handles a message from an inbox.
+// pushed handles a message from an inbox: a grant, or a prompt to check Redis.
 func (lk *Locker) pushed(payload string) {
 	token, g, ok := waitq.ParseGrant(payload)
 	switch {

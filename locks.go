@@ -102,6 +102,8 @@ func (ls *Locks) release(ctx context.Context, budget deadline.Budget) []error {
 	return errs
 }
 
+// isGivenUp reports whether err means that the holder has already released or
+// detached the lock.
 func isGivenUp(err error) bool { return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached) }
 
 // startReleases is Lock.startRelease for many locks. The first lock is sent

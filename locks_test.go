@@ -100,7 +100,7 @@ func TestLocksErrPrefersLoss(t *testing.T) {
 
 func TestRefreshDropsLostLockWithFreshLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		s := &setAcquisition{lk: r.locker(), ttl: time.Minute, opts: acquireOptions{among: len(abc)}}
+		s := &setAcquisition{lk: r.locker(), ttl: time.Minute, opts: acquireOptions{inSet: true}}
 		require.NoError(t, s.prepare(t.Context(), abc))
 		require.NoError(t, s.acquire(t.Context()))
 		s.entries[1].lock.lose(errGone)

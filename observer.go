@@ -158,7 +158,7 @@ func newObserver(functions []func(context.Context, Event), log *dispatch.Logger)
 	return o
 }
 
-// handle handles an entry from the queue.
+// handle delivers an entry from the queue, unless it is out of order.
 func (o *observer) handle(n queuedEvent) {
 	switch {
 	case n.dropped > 0:
@@ -175,6 +175,7 @@ func (o *observer) emit(ctx context.Context, e Event) {
 	}
 }
 
+// call calls f, and logs a panic instead of propagating it.
 func (o *observer) call(ctx context.Context, e Event, f func(context.Context, Event)) {
 	returned := false // do not recover a panic that was already unwinding
 	defer func() {

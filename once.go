@@ -10,8 +10,6 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-const opOnce = "once"
-
 // Once calls fn under the named lock, like [Locker.WithLock], unless this tick
 // or a later one has been completed under that name. It lets replicas share a
 // scheduled job: each passes the time at which the run was due, such as
@@ -79,7 +77,7 @@ func checkOnce(tick time.Time, opts acquireOptions) error {
 // tickPending reports whether the holder of l should run tick.
 func (l *Lock) tickPending(ctx context.Context, tick protocol.Tick) (bool, error) {
 	last, err := l.sendTick(ctx, protocol.TickArgs{Spec: l.spec, Tick: tick})
-	if l.lost() != nil { // this, not the caller, may have canceled ctx
+	if l.lost() != nil { // the loss, not the caller, may have canceled ctx
 		err = ErrNotHeld
 	}
 	if err != nil {
@@ -88,8 +86,9 @@ func (l *Lock) tickPending(ctx context.Context, tick protocol.Tick) (bool, error
 	return last < tick, nil
 }
 
-// recordTick records tick as completed. It outlasts ctx because the work is
-// done, and the handle because Redis keeps a lease slightly longer.
+// recordTick records tick as completed. It keeps trying for a while after ctx
+// ends, because the work is done, and after the handle ends, because Redis keeps
+// the lease slightly longer.
 func (l *Lock) recordTick(ctx context.Context, tick protocol.Tick) error {
 	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

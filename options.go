@@ -54,7 +54,7 @@ func newOptions(opts []Option) *options {
 		logger:         slog.New(slog.DiscardHandler),
 		fenceRetention: defaultFenceRetention,
 		pollInterval:   defaultPollInterval,
-		withLock:       acquireOptions{watchdog: true, toRun: true},
+		withLock:       acquireOptions{watchdog: true, runsFn: true},
 	}
 	for _, opt := range opts {
 		if opt != nil {
@@ -199,7 +199,6 @@ func mustBePositive(option string, d time.Duration) {
 type AcquireOption func(*acquireOptions)
 
 type acquireOptions struct {
-	toRun      bool // the call runs a function, so its errors match ErrNotRun
 	watchdog   bool
 	hasMaxHold bool
 	hasWait    bool
@@ -211,9 +210,12 @@ type acquireOptions struct {
 	wait       time.Duration
 	metadata   string
 
-	among int // it is one of so many acquisitions, and no option counts before all have succeeded; 0: it is alone
+	// The method sets these, not an option.
+	runsFn bool // the call runs a function, so its errors match ErrNotRun
+	inSet  bool // the lock is one of a set, whose options apply once it is complete
 }
 
+// with returns a copy of o with opts applied.
 func (o acquireOptions) with(opts []AcquireOption) acquireOptions {
 	if len(opts) == 0 {
 		return o

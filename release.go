@@ -39,7 +39,7 @@ func (l *Lock) Release(ctx context.Context) error {
 	defer l.observed.leaveRelease(ctx, l.observed.enterRelease())
 	r, begun := l.beginRelease()
 	switch {
-	case !begun:
+	case !begun: // share the result of an earlier call
 	case ctx.Done() == nil:
 		l.releaseInline(ctx, r)
 	default:
@@ -53,9 +53,16 @@ func (l *Lock) Release(ctx context.Context) error {
 	return err
 }
 
-// A release is one series of attempts to free a lock. It starts in
-// beginRelease and ends in completeRelease, whether or not a caller waits for
-// it. Its fields are guarded by Lock.mu.
+// A release is one series of attempts to free a lock. It takes these steps,
+// whether or not a caller waits for it in awaitRelease:
+//
+//  1. beginRelease stops renewal.
+//  2. releaseInline or releaseAsync makes the attempts.
+//  3. releaseHook ends the handle just before a request is written.
+//  4. endReleaseAttempt applies the reply or failure of each attempt.
+//  5. completeRelease records the result and wakes the callers.
+//
+// Its fields are guarded by Lock.mu.
 type release struct {
 	state releaseState
 	err   error         // what the next caller gets

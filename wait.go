@@ -31,7 +31,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	w.Shared, w.Limit = a.Keys.Shared, a.Limit
 	w.Done = ctx.Done()
 	w.Deadline, _ = ctx.Deadline()
-	if a.opts.toRun {
+	if a.opts.runsFn {
 		w.FinishBy = w.Deadline
 	}
 	requestCtx := ctx
@@ -77,7 +77,7 @@ func (a *acquisition) waitLoop(ctx, requestCtx context.Context) (*Lock, error) {
 		switch g, due := a.lk.queues.Next(&a.waiter); {
 		case g != nil:
 			lock, err = a.accept(*g)
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // reported below
 		case due:
 			lock, err = a.attempt(requestCtx)
 		default:

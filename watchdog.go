@@ -178,7 +178,7 @@ func (w *watchdog) end(r renewal, reply protocol.ExtendReply, err error) {
 }
 
 // logFailures logs one warning for a series of failed renewals, in the last
-// third of the lease or when no attempt will follow. Most failures pass sooner.
+// third of the lease or when no attempt will follow. Most outages end sooner.
 func (w *watchdog) logFailures(err error, final bool) {
 	l := w.lock
 	left := l.term.Remaining()

@@ -105,8 +105,8 @@ func (l *Lock) finish(ctx context.Context, returned bool) error {
 	switch {
 	case err == nil:
 		l.awaitCleanup(ctx)
-	case errors.Is(err, ErrReleased), errors.Is(err, ErrDetached):
-		return nil // by fn
+	case isGivenUp(err):
+		return nil // fn may release or detach the lock
 	}
 	return err
 }

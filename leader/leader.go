@@ -93,8 +93,9 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term 
 	return ctx.Err()
 }
 
-// shared reports whether the options ask for a shared lock. Options are opaque,
-// but Once rejects the same ones, and sends nothing for the zero time.
+// shared reports whether the options, or the Locker's defaults, ask for a shared
+// lock. Options are opaque, so it probes with Once, which rejects a shared lock
+// first and the zero tick next. Either way, nothing is sent to Redis.
 func (e *Election) shared(ctx context.Context) bool {
 	nop := func(context.Context, *redislock.Lock) error { return nil }
 	_, err := e.locker.Once(ctx, e.name, time.Time{}, e.ttl, nop, e.opts...)

@@ -23,11 +23,11 @@ type Locker interface {
 	Settle(token string, limit time.Duration)
 
 	// RenewsFor reports whether token has a running watchdog, and for how much
-	// longer that renews. The duration is negative after the maximum hold.
+	// longer it renews. The duration is negative after the maximum hold.
 	RenewsFor(token string) (d time.Duration, ok bool)
 
-	// Age adds hold to the time for which token has been held, and takes lease
-	// off its lease.
+	// Age simulates elapsed time: it brings the maximum hold of token closer by
+	// hold, and the end of its lease closer by lease.
 	Age(token string, hold, lease time.Duration)
 
 	// Lose ends the handles of token as lost.
