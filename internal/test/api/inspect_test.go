@@ -17,6 +17,32 @@ func (r *fakeRedis) inspect(name string) redislock.Info {
 	return info
 }
 
+func TestInspectReportsServerState(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		inspect := func() redislock.Info {
+			info, err := lk.Inspect(t.Context(), "a")
+			require.NoError(t, err)
+			return info
+		}
+		require.Equal(t, redislock.Info{Name: "a"}, inspect())
+		require.Empty(t, r.Keys(), "Inspect writes nothing")
+
+		lock := r.acquire("a", time.Minute)
+		time.Sleep(time.Second)
+		require.Equal(t, infoOf(lock, "", 59*time.Second), inspect())
+
+		require.NoError(t, lock.Release(t.Context()))
+		require.Equal(t, redislock.Info{Name: "a", Fence: lock.Fence()}, inspect(), "the fence outlives the lock")
+
+		require.NoError(t, r.Set("lock:a", "foreign"))
+		require.Equal(t, redislock.Info{Name: "a", Held: true, Holders: 1, Token: "foreign", TTL: -1, Fence: lock.Fence()}, inspect(), "a foreign lock without an expiry")
+
+		require.NoError(t, r.Set("lock:a", ""))
+		require.True(t, inspect().Held)
+	})
+}
+
 // Since is the server's time of the grant, and survives extensions.
 func TestInfoSince(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {

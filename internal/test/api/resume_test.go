@@ -9,7 +9,79 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/memnet"
 )
+
+func TestResumeAdoptsALock(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		first := r.acquire("a", time.Minute, redislock.WithMetadata("first"))
+		time.Sleep(20 * time.Second)
+		second, err := r.locker().Resume(t.Context(), "a", first.Token(), 10*time.Second, redislock.WithMetadata("ignored"))
+		require.NoError(t, err)
+		require.Equal(t, 10*time.Second, r.TTL("lock:a"), "the lease is set")
+		require.Equal(t, time.Now().Add(fakeredis.Validity(10*time.Second)), second.Until())
+		require.Equal(t, first.Token(), second.Token())
+		require.Equal(t, first.Fence(), second.Fence())
+		require.Equal(t, first.Token()+" first", r.Value("lock:a"))
+		require.Equal(t, "first", second.Metadata())
+		require.NoError(t, second.Release(t.Context()))
+		require.False(t, r.Exists("lock:a"))
+		requireFailure(t, first.Release(t.Context()), opRelease, "lock:a", redislock.ErrNotHeld)
+	})
+}
+
+func TestResumeRenewsWithWatchdog(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		first := r.acquire("a", time.Minute)
+		second, err := r.locker().Resume(t.Context(), "a", first.Token(), 3*time.Second, redislock.WithWatchdog())
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		require.NoError(t, second.Err())
+		require.NoError(t, second.Release(t.Context()))
+	})
+}
+
+func TestResumeNeverCreates(t *testing.T) {
+	const token = "1b4e28ba-2fa1-41d2-883f-0016d3cca427"
+	for name, c := range map[string]struct{ value, token string }{
+		"free":                        {"", token},
+		"held by another":             {"other", token},
+		"held by a longer token":      {token + "x", token},
+		"token is another's metadata": {"other " + token, token},
+		"empty token, free":           {"", ""},
+		"empty token, held":           {"other", ""},
+		"empty token, leading space":  {" other", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				if c.value != "" {
+					require.NoError(t, r.Set("lock:a", c.value))
+				}
+				before := r.Dump()
+				lock, err := r.locker().Resume(t.Context(), "a", c.token, time.Minute)
+				require.Nil(t, lock)
+				requireFailure(t, err, opResume, "lock:a", redislock.ErrNotHeld)
+				require.Equal(t, before, r.Dump())
+				require.Zero(t, r.TTL("lock:a"), "no lease was set")
+			})
+		})
+	}
+}
+
+// A caller might pass the key's raw value instead of Info.Token. The metadata
+// must not become part of the token.
+func TestResumeKeepsMetadataOutOfToken(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lock := r.acquire("a", time.Minute, redislock.WithMetadata("pod-7"))
+		resumed, err := r.locker().Resume(t.Context(), "a", r.Value("lock:a"), time.Minute)
+		if err == nil {
+			require.Equal(t, lock.Token(), resumed.Token())
+		} else {
+			requireFailure(t, err, opResume, "lock:a", redislock.ErrNotHeld)
+		}
+	})
+}
 
 func TestQuorumReleaseEndsSiblingHandles(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
@@ -81,4 +153,53 @@ func TestBackgroundReleaseEndsAllHandles(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestResumeWithNewTokenSucceedsOnce(t *testing.T) {
+	for name, mode := range map[string]redislock.AcquireOption{"exclusive": nil, "shared": redislock.WithLimit(1)} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx, lk := t.Context(), r.locker()
+				first := r.acquire("a", time.Minute, mode, redislock.WithMetadata("job 7"))
+				token := first.Detach()
+				same, err := lk.Resume(ctx, "a", token, time.Minute)
+				require.NoError(t, err)
+				require.Equal(t, first.Fence(), same.Fence())
+				require.NoError(t, same.Extend(ctx, time.Minute), "the mode is adopted too")
+
+				r.Net.Fail("swap", memnet.CutReply, 1)
+				lock, err := lk.Resume(ctx, "a", token, time.Hour, redislock.WithNewToken())
+				require.NoError(t, err)
+				require.NotEqual(t, token, lock.Token())
+				require.Greater(t, lock.Fence(), first.Fence())
+				require.Equal(t, "job 7", lock.Metadata())
+				require.Equal(t, time.Hour, r.TTL("lock:a"))
+				require.ErrorIs(t, same.Err(), redislock.ErrLost)
+
+				for _, opt := range []redislock.AcquireOption{nil, redislock.WithNewToken()} {
+					_, err = r.locker().Resume(ctx, "a", token, time.Minute, opt)
+					require.ErrorIs(t, err, redislock.ErrNotHeld)
+				}
+				time.Sleep(time.Minute)
+				require.NoError(t, lock.Release(ctx))
+				r.RequireFree("a")
+			})
+		})
+	}
+}
+
+func TestFailedResumeWithNewTokenLeavesNoUnknownHolder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		token := r.acquire("a", time.Hour).Detach()
+		for _, c := range []struct {
+			fault memnet.Kind
+			left  string
+		}{{memnet.CutRequest, token}, {memnet.CutReply, ""}} {
+			r.Net.Fail("swap", c.fault, 3)
+			_, err := r.locker().Resume(t.Context(), "a", token, time.Hour, redislock.WithNewToken())
+			require.Error(t, err)
+			fakeredis.RequireNoGoroutines(t)
+			require.Equal(t, c.left, r.Value("lock:a"))
+		}
+	})
 }
