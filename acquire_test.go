@@ -3,7 +3,6 @@ package redislock
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -32,7 +31,16 @@ func TestFormatLease(t *testing.T) {
 func TestIdleQueuesAreRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.locker()
-		takeTurnsFor(t, time.Second, 5, lk)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		fakeredis.Concurrently(5, func(int) {
+			for ctx.Err() == nil {
+				if lock, err := lk.Acquire(ctx, "a", time.Minute); err == nil {
+					time.Sleep(5 * time.Millisecond)
+					assert.NoError(t, lock.Release(context.Background()))
+				}
+			}
+		})
 		_, err := lk.TryAcquire(t.Context(), "b", time.Second)
 		require.NoError(t, err)
 		time.Sleep(time.Minute) // let the lease expire
@@ -261,7 +269,7 @@ func TestUndeliveredGrantIgnoresMinHold(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect()
 		lk := r.lockerOn(client)
-		client.AddHook(panicWithGrant{lk, new(atomic.Bool)})
+		client.AddHook(panicWithGrant{lk: lk, done: new(atomic.Bool)})
 		require.Panics(t, func() {
 			_, _ = lk.Acquire(context.Background(), "a", time.Minute, WithMinHold(time.Hour))
 		})
@@ -274,11 +282,10 @@ func TestUndeliveredGrantIgnoresMinHold(t *testing.T) {
 // panicWithGrant is a hook that hands the lock to the acquiring call and then
 // panics.
 type panicWithGrant struct {
+	fakeredis.NopHook
 	lk   *Locker
 	done *atomic.Bool
 }
-
-func (h panicWithGrant) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h panicWithGrant) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -294,45 +301,12 @@ func (h panicWithGrant) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	}
 }
 
-func (h panicWithGrant) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
 // requireNoCleanup fails if lk retains a cleanup task or a server's queue.
 func requireNoCleanup(t *testing.T, lk *Locker) {
 	t.Helper()
 	tasks, servers := lk.backend.(*backend.Single).Cleaner().Len()
 	require.Zero(t, tasks)
 	require.Zero(t, servers)
-}
-
-// takeTurnsFor contends for one name for d, and returns the number of critical
-// sections that each Locker completed.
-func takeTurnsFor(t *testing.T, d time.Duration, goroutines int, lockers ...*Locker) []int {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	defer cancel()
-	counts := make([]int, len(lockers))
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for i, lk := range lockers {
-		for range goroutines {
-			wg.Go(func() {
-				for {
-					lock, err := lk.Acquire(ctx, "a", time.Minute)
-					if err != nil {
-						return
-					}
-					mu.Lock()
-					counts[i]++
-					mu.Unlock()
-					time.Sleep(5 * time.Millisecond) // the critical section
-					require.NoError(t, lock.Release(context.Background()))
-				}
-			})
-		}
-	}
-	wg.Wait()
-	return counts
 }
 
 // acquired is the result of an Acquire call and the time it returned.

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -214,19 +215,16 @@ func scriptsByHand(b *testing.B, server *redisserver.Server) (cycle func()) {
 }
 
 // commandLog is a hook that records commands.
-type commandLog struct{ lines [][]any }
-
-func (l *commandLog) DialHook(next redis.DialHook) redis.DialHook { return next }
+type commandLog struct {
+	fakeredis.NopHook
+	lines [][]any
+}
 
 func (l *commandLog) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		l.lines = append(l.lines, cmd.Args())
 		return next(ctx, cmd)
 	}
-}
-
-func (l *commandLog) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // BenchmarkSeparateNames compares the library with a plain SET NX lock when

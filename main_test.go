@@ -17,14 +17,14 @@ import (
 )
 
 // fakeRedis adds the helpers that need package redislock to the fake server.
+// internal/test/api has its own copies, because these tests cannot import a
+// package that imports redislock.
 type fakeRedis struct{ *fakeredis.Redis }
-
-func newFakeRedis(t *testing.T) *fakeRedis { return &fakeRedis{fakeredis.New(t)} }
 
 // inBubble runs test against a new server in virtual time.
 func inBubble(t *testing.T, test func(t *testing.T, r *fakeRedis)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, newFakeRedis(t)) })
+	synctest.Test(t, func(t *testing.T) { test(t, &fakeRedis{fakeredis.New(t)}) })
 }
 
 // TestMain fails the package if a goroutine outlives the tests. It also makes
@@ -77,14 +77,7 @@ func requireFailure(t *testing.T, err error, op, key string, causes ...error) {
 	}
 }
 
-func isDone(lock *Lock) bool {
-	select {
-	case <-lock.Done():
-		return true
-	default:
-		return false
-	}
-}
+func isDone(lock *Lock) bool { return fakeredis.IsClosed(lock.Done()) }
 
 var errWork = errors.New("work failed")
 

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/deadline"
@@ -141,40 +140,6 @@ func TestReleaseEndsSiblingHandles(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestResumeRejectsUnconfirmedRelease(t *testing.T) {
-	resume := func(t *testing.T, lock *Lock) error {
-		_, err := lock.lk.Resume(t.Context(), lock.Name(), lock.Token(), time.Hour)
-		return err
-	}
-	t.Run("Release", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			lock, err := r.lockerOn(r.Connect(shortTimeouts)).TryAcquire(t.Context(), "a", time.Minute)
-			require.NoError(t, err)
-			arrive := r.DelayReleases()
-			require.Error(t, lock.Release(t.Context()))
-			r.RequireNoCommands(func() { requireFailure(t, resume(t, lock), opResume, "lock:a", ErrReleased) })
-			arrive()
-			require.NoError(t, lock.Release(t.Context()))
-			requireFailure(t, resume(t, lock), opResume, "lock:a", ErrNotHeld)
-		})
-	})
-	t.Run("WithLock", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			var lock *Lock
-			err := r.locker().WithLock(t.Context(), "a", 2*time.Second, func(_ context.Context, l *Lock) error {
-				lock = l
-				r.Net.Stall()
-				return nil
-			})
-			require.Error(t, err)
-			requireReleased(t, r, lock)
-			r.RequireNoCommands(func() { requireFailure(t, resume(t, lock), opResume, "lock:a", ErrReleased) })
-			r.Net.Unstall()
-			fakeredis.RequireNoGoroutines(t)
-		})
-	})
 }
 
 // The lease that a delayed release could cut short may be longer than the
@@ -516,26 +481,4 @@ func TestReleaseStopsLeaseTimer(t *testing.T) {
 func requireNoHandles(t *testing.T, lk *Locker) {
 	t.Helper()
 	require.Zero(t, lk.handles.Len())
-}
-
-// requireReleased checks that Done, Err, Extend and the contexts all report the
-// lock as released.
-func requireReleased(t *testing.T, r *fakeRedis, lock *Lock, contexts ...context.Context) {
-	t.Helper()
-	require.True(t, isDone(lock))
-	requireFailure(t, lock.Err(), opHold, lock.Key(), ErrReleased)
-	synctest.Wait() // derived contexts end asynchronously
-	for _, ctx := range contexts {
-		require.Same(t, lock.Err(), context.Cause(ctx))
-	}
-	before := r.Dump()
-	extends := r.Requests(opExtend)
-	requireFailure(t, lock.Extend(t.Context(), 30*time.Second), opExtend, lock.Key(), ErrReleased)
-	require.Equal(t, extends, r.Requests(opExtend), "Extend must send nothing")
-	require.Equal(t, before, r.Dump())
-}
-
-// shortTimeouts gives a client short timeouts and no retries.
-func shortTimeouts(o *redis.Options) {
-	o.ReadTimeout, o.WriteTimeout, o.MaxRetries = 200*time.Millisecond, 200*time.Millisecond, -1
 }

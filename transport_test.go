@@ -302,7 +302,7 @@ func TestSubscriptionIsReplacedAfterDialPanic(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		var broken atomic.Bool
 		client := r.Connect()
-		client.AddHook(dialPanicHook{&broken})
+		client.AddHook(dialPanicHook{broken: &broken})
 		holder := r.acquire("a", time.Hour)
 		lk := r.lockerOn(client)
 		outcome := make(chan error, 1)
@@ -327,7 +327,10 @@ func TestSubscriptionIsReplacedAfterDialPanic(t *testing.T) {
 	})
 }
 
-type dialPanicHook struct{ broken *atomic.Bool }
+type dialPanicHook struct {
+	fakeredis.NopHook
+	broken *atomic.Bool
+}
 
 func (h dialPanicHook) DialHook(next redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -336,12 +339,6 @@ func (h dialPanicHook) DialHook(next redis.DialHook) redis.DialHook {
 		}
 		return next(ctx, network, addr)
 	}
-}
-
-func (dialPanicHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (dialPanicHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // fieldCluster wraps a client in a named field and exposes its cluster methods.

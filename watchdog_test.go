@@ -2,8 +2,11 @@ package redislock
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -11,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock/internal/dispatch"
 	"github.com/redislock/redislock/internal/test/clocktest"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
@@ -178,4 +182,32 @@ func TestBlockedLoggerDoesNotDelayContexts(t *testing.T) {
 	close(written)
 	require.Eventually(t, func() bool { return log.Count() == locks }, 10*time.Second, time.Millisecond, "no line is lost")
 	require.Eventually(t, func() bool { return lk.log.Drained() == nil }, 10*time.Second, time.Millisecond)
+}
+
+// While the observer is blocked, excess renewal events are dropped with a
+// warning, but a lock's final event is kept.
+func TestEventBacklogIsBounded(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		unblock := make(chan struct{})
+		var kinds []EventKind
+		lk := r.locker(WithObserver(func(_ context.Context, e Event) {
+			if e.Kind == EventRenewed {
+				<-unblock
+			}
+			kinds = append(kinds, e.Kind)
+		}))
+		lock, err := lk.TryAcquire(t.Context(), "a", time.Second)
+		require.NoError(t, err)
+		const many = dispatch.Capacity
+		for range many {
+			lock.observed.renewed(time.Second, nil)
+		}
+		time.Sleep(time.Minute)
+		close(unblock)
+		synctest.Wait()
+		require.Equal(t, EventLost, kinds[len(kinds)-1])
+		require.InDelta(t, dispatch.Capacity-finalEventReserve, len(kinds), 3)
+		require.Len(t, r.Logged(fmt.Sprintf("events are missing here, since the observer is too slow events=%d", many-len(kinds)+2)), 1)
+		require.Equal(t, []EventKind{EventAcquired, EventLost}, slices.DeleteFunc(kinds, func(k EventKind) bool { return k == EventRenewed }))
+	})
 }

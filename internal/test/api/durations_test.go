@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -27,22 +26,13 @@ var extremeDurations = map[string]time.Duration{
 	"shortest": 1,
 }
 
-// ackWaits makes the server reply 1 to WAIT, which miniredis lacks.
-func (r *fakeRedis) ackWaits() *fakeRedis {
-	r.Server().SetPreHook(func(peer *server.Peer, cmd string, args ...string) bool {
-		if cmd == "WAIT" {
-			peer.WriteInt(1)
-			return true
-		}
-		return r.PreHook(peer, cmd, args...)
-	})
-	return r
-}
-
 // onEveryDeployment runs test on one server and, if quorum is set, on a quorum.
 func onEveryDeployment(t *testing.T, test func(t *testing.T, locker func(...redislock.Option) *redislock.Locker), quorum bool) {
 	t.Run("one Redis", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, r *fakeRedis) { test(t, r.ackWaits().locker) })
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			r.AckWait = true
+			test(t, r.locker)
+		})
 	})
 	if quorum {
 		t.Run("quorum", func(t *testing.T) {
@@ -128,7 +118,8 @@ func TestLongestDurationsTogether(t *testing.T) {
 	t.Run("replicas", func(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
 			longest := append(longest, redislock.WithReplicas(1, math.MaxInt64))
-			requireWorking(t, r.ackWaits().locker, math.MaxInt64, longest)
+			r.AckWait = true
+			requireWorking(t, r.locker, math.MaxInt64, longest)
 		})
 	})
 }

@@ -598,7 +598,7 @@ func TestEveryCallReturnsSoonAfterItsContextEnds(t *testing.T) {
 
 // cutEveryRequest cuts the connection of every request.
 func (r *fakeRedis) cutEveryRequest() {
-	for op := range scriptsByName {
+	for _, op := range []string{opAcquire, opExtend, opRelease, opInspect, opRevoke, opBreak} {
 		r.Net.Fail(op, memnet.CutRequest, 100)
 	}
 }

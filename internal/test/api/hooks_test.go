@@ -20,9 +20,7 @@ import (
 
 // prefixHook is a hook that prefixes the keys of scripts by modifying the
 // command's arguments in place.
-type prefixHook struct{}
-
-func (prefixHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+type prefixHook struct{ fakeredis.NopHook }
 
 func (prefixHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -215,7 +213,7 @@ type tenantKey struct{}
 
 // tenantRecorder is a hook that records the tenant in each request's context.
 type tenantRecorder struct {
-	prefixHook
+	fakeredis.NopHook
 	seen []any
 }
 

@@ -146,9 +146,7 @@ func TestBlockedLoggerDoesNotDelayHookPanicError(t *testing.T) {
 	})
 }
 
-type panickingHook struct{}
-
-func (panickingHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+type panickingHook struct{ fakeredis.NopHook }
 
 func (panickingHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
 	return func(context.Context, redis.Cmder) error { panic("no") }

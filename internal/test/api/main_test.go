@@ -15,7 +15,6 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/transport"
 )
 
 // fakeRedis adds the helpers that need package redislock to the fake server.
@@ -91,11 +90,6 @@ func (r *fakeRedis) acquireWith(lk *redislock.Locker, name string, ttl time.Dura
 	return lock
 }
 
-var scriptsByName = map[string]*transport.Script{
-	opAcquire: fakeredis.Scripts["acquire"], opExtend: fakeredis.Scripts["extend"], opRelease: fakeredis.Scripts["release"], opInspect: fakeredis.Scripts["inspect"],
-	opRevoke: fakeredis.Scripts["revoke"], opBreak: fakeredis.Scripts["break"],
-}
-
 // opKeep is the script that releases a lock with a minimum hold.
 const opKeep = "keep"
 
@@ -147,14 +141,7 @@ func infoOfMarker(lock *redislock.Lock, value string, ttl time.Duration) redislo
 	return info
 }
 
-func isDone(lock *redislock.Lock) bool {
-	select {
-	case <-lock.Done():
-		return true
-	default:
-		return false
-	}
-}
+func isDone(lock *redislock.Lock) bool { return fakeredis.IsClosed(lock.Done()) }
 
 // requireLost checks that the lock is reported lost within the given time.
 func requireLost(t *testing.T, lock *redislock.Lock, within time.Duration) {

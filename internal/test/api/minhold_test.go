@@ -411,12 +411,7 @@ func TestWaiterMinHoldCountsFromItsGrant(t *testing.T) {
 
 func TestPollingWaitersAreServedWhenMinHoldEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.OnCommand(func(cmd string, _ ...string) string {
-			if cmd == "SUBSCRIBE" {
-				return "NOPERM no"
-			}
-			return ""
-		})
+		r.refuseSubscriptions()
 		lk := r.lockerOn(r.Connect())
 		lock, err := lk.TryAcquire(t.Context(), "a", time.Hour, redislock.WithMinHold(10*time.Second))
 		require.NoError(t, err)

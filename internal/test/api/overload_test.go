@@ -17,23 +17,21 @@ import (
 )
 
 // A limitedCall runs work under the lock "a" and gives up after limit.
-type limitedCall func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockedWork) error
-
-type lockedWork = func(context.Context, *redislock.Lock) error
+type limitedCall func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error
 
 var limitedCalls = map[string]limitedCall{
-	"deadline": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockedWork) error {
+	"deadline": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		return lk.WithLock(ctx, "a", time.Minute, work)
 	},
-	"cancel": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockedWork) error {
+	"cancel": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(limit, cancel).Stop()
 		return lk.WithLock(ctx, "a", time.Minute, work)
 	},
-	"WithWait": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockedWork) error {
+	"WithWait": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
 		return lk.WithLock(ctx, "a", time.Minute, work, redislock.WithWait(limit))
 	},
 }

@@ -89,7 +89,7 @@ func TestQuorumHookPanicCostsOneVote(t *testing.T) {
 
 // infoHook calls do before each INFO command.
 type infoHook struct {
-	prefixHook
+	fakeredis.NopHook
 	do func()
 }
 
@@ -204,7 +204,7 @@ func TestTopologyPanicIsContained(t *testing.T) {
 // instead of sending it. It panics if the command is not a pointer or the
 // result has the wrong type.
 type mock struct {
-	prefixHook
+	fakeredis.NopHook
 	answers map[string]any // by script
 }
 
@@ -224,7 +224,7 @@ func (m *mock) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipel
 }
 
 func (m *mock) process(cmd redis.Cmder) error {
-	for op, s := range scriptsByName {
+	for op, s := range fakeredis.Scripts {
 		if answer, expected := m.answers[op]; expected && cmd.Args()[1] == s.Digest {
 			v := reflect.ValueOf(cmd).Elem().FieldByName("val")
 			if !v.IsValid() {

@@ -142,11 +142,6 @@ func (q *fakeQuorum) setClocks(ahead ...time.Duration) {
 
 func (q *fakeQuorum) denySubscriptions() {
 	for _, r := range q.nodes {
-		r.OnCommand(func(cmd string, _ ...string) string {
-			if cmd == "SUBSCRIBE" {
-				return "NOPERM No permissions to access a channel"
-			}
-			return ""
-		})
+		r.refuseSubscriptions()
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
 // queueFrozenWaiters puts n tickets at the front of the queue, for a process
@@ -213,9 +214,10 @@ func TestQueueHeadWaitsForReregistration(t *testing.T) {
 }
 
 // delayHook is a hook that delays requests.
-type delayHook struct{ by atomic.Int64 }
-
-func (f *delayHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+type delayHook struct {
+	fakeredis.NopHook
+	by atomic.Int64
+}
 
 func (f *delayHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {

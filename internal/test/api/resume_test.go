@@ -83,6 +83,42 @@ func TestResumeKeepsMetadataOutOfToken(t *testing.T) {
 	})
 }
 
+func TestResumeRejectsUnconfirmedRelease(t *testing.T) {
+	resume := func(t *testing.T, lk *redislock.Locker, lock *redislock.Lock) error {
+		_, err := lk.Resume(t.Context(), lock.Name(), lock.Token(), time.Hour)
+		return err
+	}
+	t.Run("Release", func(t *testing.T) {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			lk := r.lockerOn(r.Connect(shortTimeouts))
+			lock, err := lk.TryAcquire(t.Context(), "a", time.Minute)
+			require.NoError(t, err)
+			arrive := r.DelayReleases()
+			require.Error(t, lock.Release(t.Context()))
+			r.RequireNoCommands(func() { requireFailure(t, resume(t, lk, lock), opResume, "lock:a", redislock.ErrReleased) })
+			arrive()
+			require.NoError(t, lock.Release(t.Context()))
+			requireFailure(t, resume(t, lk, lock), opResume, "lock:a", redislock.ErrNotHeld)
+		})
+	})
+	t.Run("WithLock", func(t *testing.T) {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			var lock *redislock.Lock
+			lk := r.locker()
+			err := lk.WithLock(t.Context(), "a", 2*time.Second, func(_ context.Context, l *redislock.Lock) error {
+				lock = l
+				r.Net.Stall()
+				return nil
+			})
+			require.Error(t, err)
+			requireReleased(t, r, lock)
+			r.RequireNoCommands(func() { requireFailure(t, resume(t, lk, lock), opResume, "lock:a", redislock.ErrReleased) })
+			r.Net.Unstall()
+			fakeredis.RequireNoGoroutines(t)
+		})
+	})
+}
+
 func TestQuorumReleaseEndsSiblingHandles(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		a := q.acquire("a", time.Minute)

@@ -65,6 +65,7 @@ func (r *fakeRedis) warmLocker(change ...func(*redis.Options)) (*redislock.Locke
 
 // A blockingHook passes commands on until block is called.
 type blockingHook struct {
+	fakeredis.NopHook
 	mu    sync.Mutex
 	until chan struct{}
 }
@@ -84,8 +85,6 @@ func (h *blockingHook) wait() {
 		<-until
 	}
 }
-
-func (h *blockingHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h *blockingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {

@@ -89,7 +89,7 @@ func TestWaitIsNotLimitedByTTL(t *testing.T) {
 // that immediately, however far it has backed off.
 func TestWaiterConfirmsGrantWithReplicasImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.ackWaits()
+		r.AckWait = true
 		lk := r.locker(redislock.WithReplicas(1, time.Second), redislock.WithPollInterval(time.Minute))
 		for _, holder := range []*redislock.Locker{lk, r.lockerOn(r.Connect())} {
 			lock, err := holder.TryAcquire(t.Context(), "a", time.Hour)
@@ -636,7 +636,7 @@ func TestPanicInAcquireDequeuesWaiter(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				client := r.Connect()
 				lk := r.lockerOn(client)
-				client.AddHook(panicOnce{executed, new(atomic.Bool)})
+				client.AddHook(panicOnce{executed: executed, done: new(atomic.Bool)})
 				require.Panics(t, func() { _, _ = lk.Acquire(context.Background(), "a", time.Minute) })
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
@@ -650,11 +650,10 @@ func TestPanicInAcquireDequeuesWaiter(t *testing.T) {
 
 // panicOnce is a hook that panics on the first command.
 type panicOnce struct {
+	fakeredis.NopHook
 	executed bool // run the command before panicking
 	done     *atomic.Bool
 }
-
-func (h panicOnce) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h panicOnce) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -666,10 +665,6 @@ func (h panicOnce) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		}
 		return next(ctx, cmd)
 	}
-}
-
-func (h panicOnce) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // A local waiter is canceled while the release that hands it the lock is in

@@ -20,14 +20,13 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-type tenant struct{}
-
 func tenantContext(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, tenant{}, name)
+	return context.WithValue(ctx, tenantKey{}, name)
 }
 
 // quota is a hook that rejects the commands of selected tenants.
 type quota struct {
+	fakeredis.NopHook
 	mu      sync.Mutex
 	refused map[string]bool
 	delay   time.Duration // before each rejection
@@ -45,14 +44,12 @@ func (q *quota) refuse(tenants ...string) {
 func (q *quota) check(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if name, _ := ctx.Value(tenant{}).(string); q.refused[name] {
+	if name, _ := ctx.Value(tenantKey{}).(string); q.refused[name] {
 		time.Sleep(q.delay)
 		return fmt.Errorf("tenant %s is over its quota", name)
 	}
 	return nil
 }
-
-func (q *quota) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (q *quota) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -61,10 +58,6 @@ func (q *quota) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		}
 		return next(ctx, cmd)
 	}
-}
-
-func (q *quota) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // A request that contains poison gets its connection closed, as an oversized
@@ -194,23 +187,17 @@ func TestSharedFailureOmitsHookAnnotations(t *testing.T) {
 }
 
 // annotateHook is a hook that prefixes each error with the caller's tenant.
-type annotateHook struct{ redis.Hook }
-
-func (annotateHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+type annotateHook struct{ fakeredis.NopHook }
 
 func (annotateHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		err := next(ctx, cmd)
 		if err != nil && !strings.HasPrefix(err.Error(), "NOSCRIPT") {
-			err = fmt.Errorf("tenant %s: %w", ctx.Value(tenant{}), err)
+			err = fmt.Errorf("tenant %s: %w", ctx.Value(tenantKey{}), err)
 			cmd.SetErr(err)
 		}
 		return err
 	}
-}
-
-func (annotateHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // A waiter whose attempts a hook rejects does not block those behind it, and

@@ -11,16 +11,27 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
+// NopHook is a hook that passes everything on. Embed it to override only some
+// of its methods.
+type NopHook struct{}
+
+func (NopHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (NopHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (NopHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
 // TripRecorder is a hook that records the size of each round trip.
 type TripRecorder struct {
+	NopHook
 	mu       sync.Mutex
 	sizes    []int
 	ByDigest int            // number of EVALSHA commands
 	Sources  map[string]int // number of EVAL commands, by source
 	Panic    atomic.Bool    // panic instead of sending
 }
-
-func (h *TripRecorder) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h *TripRecorder) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -73,62 +84,61 @@ func (r *Redis) RecordTrips() *TripRecorder {
 // FaultHook is a hook that calls a function, usually one that panics, on
 // selected requests.
 type FaultHook struct {
+	NopHook
 	mu    sync.Mutex
 	op    string // the script to match, or "*" for any
 	times int
-	how   func()
+	fault func()
 	after bool // run the request first
 	Batch bool // match only batched requests
 }
 
 // ConnectWithFaultHook returns a new client and its FaultHook.
 func (r *Redis) ConnectWithFaultHook() (*redis.Client, *FaultHook) {
-	m := &FaultHook{}
+	h := &FaultHook{}
 	client := r.Connect()
-	client.AddHook(m)
-	return client, m
+	client.AddHook(h)
+	return client, h
 }
 
-// Next makes the hook call how on the next few requests for op, either before
-// or after they run.
-func (m *FaultHook) Next(op string, times int, how func(), after bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.op, m.times, m.how, m.after = op, times, how, after
+// Next makes the hook call fault on the given number of requests for op, either
+// before or after they run.
+func (h *FaultHook) Next(op string, times int, fault func(), after bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.op, h.times, h.fault, h.after = op, times, fault, after
 }
 
-func (m *FaultHook) nextFault(after bool, cmds ...redis.Cmder) func() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (h *FaultHook) nextFault(after bool, cmds ...redis.Cmder) func() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for _, cmd := range cmds {
 		args := cmd.Args()
-		if m.Batch && len(cmds) == 1 || !strings.HasPrefix(cmd.Name(), "eval") || m.times == 0 || m.after != after {
+		if h.Batch && len(cmds) == 1 || !strings.HasPrefix(cmd.Name(), "eval") || h.times == 0 || h.after != after {
 			continue
 		}
-		if s := scriptFor(fmt.Sprint(args[1])); m.op == "*" || s != nil && s.Name == m.op {
-			m.times--
-			return m.how
+		if s := scriptFor(fmt.Sprint(args[1])); h.op == "*" || s != nil && s.Name == h.op {
+			h.times--
+			return h.fault
 		}
 	}
 	return func() {}
 }
 
-func (m *FaultHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (m *FaultHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (h *FaultHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		m.nextFault(false, cmd)()
+		h.nextFault(false, cmd)()
 		err := next(ctx, cmd)
-		m.nextFault(true, cmd)()
+		h.nextFault(true, cmd)()
 		return err
 	}
 }
 
-func (m *FaultHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (h *FaultHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
-		m.nextFault(false, cmds...)()
+		h.nextFault(false, cmds...)()
 		err := next(ctx, cmds)
-		m.nextFault(true, cmds...)()
+		h.nextFault(true, cmds...)()
 		return err
 	}
 }

@@ -120,7 +120,7 @@ func (r *Redis) WarmUpWithLatency() {
 }
 
 // AddLatency makes each round trip take RTT.
-func (r *Redis) AddLatency() { r.Net.SetLatency(func() time.Duration { return RTT / 2 }) }
+func (r *Redis) AddLatency() { r.SetRTT(RTT) }
 
 // SetRTT sets the time of a round trip.
 func (r *Redis) SetRTT(d time.Duration) {
