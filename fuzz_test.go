@@ -187,8 +187,8 @@ func FuzzValues(f *testing.F) {
 // ticket. Any resulting lock must have an expiry and a fence. Without the extra
 // ticket, the waiter must get the lock and be notified.
 func FuzzTickets(f *testing.F) {
-	for _, stray := range []string{"", "x", "tok 1 5 1 gone", "tok 60000 5 1 in", "tok 60000 5 1 in m", "tok 0 5 1 in", "tok 99999999999999999999 5 1 in", "tok 60000 99 99 in", "tok 60000 5 1 -", "tok -1 5 1 in", "tok 60000 5 1 in\n"} {
-		f.Add("lock:", "a", "pod 7", int64(60_000), stray)
+	for _, extra := range []string{"", "x", "tok 1 5 1 gone", "tok 60000 5 1 in", "tok 60000 5 1 in m", "tok 0 5 1 in", "tok 99999999999999999999 5 1 in", "tok 60000 99 99 in", "tok 60000 5 1 -", "tok -1 5 1 in", "tok 60000 5 1 in\n"} {
+		f.Add("lock:", "a", "pod 7", int64(60_000), extra)
 	}
 	f.Add("", "{x}:y", " \n", int64(1), "")
 	f.Add("%d*", "\xff", "m m", int64(protocol.MaxLease/time.Millisecond), "")
@@ -200,7 +200,7 @@ func FuzzTickets(f *testing.F) {
 			payloads <- message.Message
 		}
 	}()
-	f.Fuzz(func(t *testing.T, prefix, name, metadata string, ttl int64, stray string) {
+	f.Fuzz(func(t *testing.T, prefix, name, metadata string, ttl int64, extra string) {
 		ctx := t.Context()
 		lk := New(client, WithPrefix(prefix))
 		keys, err := lk.keysFor(name)
@@ -218,8 +218,8 @@ func FuzzTickets(f *testing.F) {
 			<-payloads
 		}
 		require.NoError(t, client.ZAdd(ctx, keys.All()[2].(string), redis.Z{Score: 2, Member: text}).Err())
-		if stray != "" {
-			require.NoError(t, client.ZAdd(ctx, keys.All()[2].(string), redis.Z{Score: 1, Member: stray}).Err())
+		if extra != "" {
+			require.NoError(t, client.ZAdd(ctx, keys.All()[2].(string), redis.Z{Score: 1, Member: extra}).Err())
 		}
 		info, err := lk.Inspect(ctx, name)
 		require.NoError(t, err)
@@ -230,7 +230,7 @@ func FuzzTickets(f *testing.F) {
 			require.Positive(t, m.TTL(keys.Lock), "the lock has no expiry")
 			require.Positive(t, m.TTL(keys.All()[1].(string)), "the lock has no fence")
 		}
-		if stray != "" {
+		if extra != "" {
 			return
 		}
 		info, err = lk.Inspect(ctx, name)

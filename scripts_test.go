@@ -73,7 +73,7 @@ func TestScriptsPassLuacheck(t *testing.T) {
 var (
 	redisCall   = regexp.MustCompile(`redis\.p?call\(\s*([^,)]*)(?:,\s*([^,)]*))?`)
 	keysIndex   = regexp.MustCompile(`KEYS\s*\[([^\]]*)\]`)
-	keysAnyhow  = regexp.MustCompile(`\bKEYS\b`)
+	keysMention = regexp.MustCompile(`\bKEYS\b`)
 	literalName = regexp.MustCompile(`^'[A-Z]+'$`)
 	literalKey  = regexp.MustCompile(`^KEYS\[[1-9]\]$`)
 )
@@ -92,7 +92,7 @@ func TestScriptsUseKeysLiterally(t *testing.T) {
 		for _, index := range keysIndex.FindAllStringSubmatch(text, -1) {
 			require.Regexp(t, `^[1-9]$`, index[1], "%s: %s", file, index[0])
 		}
-		require.Len(t, keysIndex.FindAllString(text, -1), len(keysAnyhow.FindAllString(text, -1)),
+		require.Len(t, keysIndex.FindAllString(text, -1), len(keysMention.FindAllString(text, -1)),
 			"%s: KEYS may only be indexed", file)
 	}
 }

@@ -255,20 +255,20 @@ func TestHookPanicPropagatesToCaller(t *testing.T) {
 	for when, after := range map[string]bool{"before": false, "after": true} {
 		t.Run(when+" the request is executed", func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, oh := context.Background(), func() { panic("oh no") }
+				ctx, fault := context.Background(), func() { panic("oh no") }
 				for op, acquire := range map[string]func(*Locker) (*Lock, error){
 					"TryAcquire": func(lk *Locker) (*Lock, error) { return lk.TryAcquire(ctx, "a", time.Minute, WithWatchdog()) },
 					"Acquire":    func(lk *Locker) (*Lock, error) { return lk.Acquire(ctx, "a", time.Minute, WithWatchdog()) },
 				} {
 					client, hook := r.ConnectWithFaultHook()
 					lk := r.lockerOn(client)
-					hook.Next(opAcquire, 1, oh, after)
+					hook.Next(opAcquire, 1, fault, after)
 					require.PanicsWithValue(t, "oh no", func() { _, _ = acquire(lk) }, op)
 					synctest.Wait()
 					require.False(t, r.Exists("lock:a"), op)
 					lock, err := acquire(lk)
 					require.NoError(t, err, op)
-					hook.Next(opExtend, 1, oh, after)
+					hook.Next(opExtend, 1, fault, after)
 					require.PanicsWithValue(t, "oh no", func() { _ = lock.Extend(ctx, 30*time.Second) }, op)
 					time.Sleep(2 * time.Minute)
 					require.NoError(t, lock.Err(), "the watchdog must allow for the shorter TTL")
@@ -282,7 +282,7 @@ func TestHookPanicPropagatesToCaller(t *testing.T) {
 						next <- err
 					}()
 					synctest.Wait()
-					hook.Next(opRelease, 1, oh, after)
+					hook.Next(opRelease, 1, fault, after)
 					require.PanicsWithValue(t, "oh no", func() { _ = lock.Release(ctx) }, op)
 					require.NoError(t, lock.Release(ctx))
 					require.Less(t, fakeredis.Elapsed(func() { require.NoError(t, <-next, "the waiter should get the lock") }), time.Second)

@@ -220,12 +220,12 @@ func TestGrantDuringCleanupIsReleasedImmediately(t *testing.T) {
 // Thousands of cleanup tasks must delay neither callers nor the watchdog.
 func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		const distance = 200 * time.Millisecond
+		const rtt = 200 * time.Millisecond
 		r.UseGoScripts()
 		lk := r.locker()
 		kept, err := lk.TryAcquire(t.Context(), "kept", time.Second, redislock.WithWatchdog())
 		require.NoError(t, err)
-		r.SetRTT(distance)
+		r.SetRTT(rtt)
 		var calls sync.WaitGroup
 		for i := range 5000 {
 			calls.Go(func() {
@@ -235,14 +235,14 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		time.Sleep(distance) // let the requests arrive
+		time.Sleep(rtt) // let the requests arrive
 		for i := range 5 {
 			took := fakeredis.Elapsed(func() {
 				lock, err := lk.TryAcquire(t.Context(), fmt.Sprint("other", i), time.Hour)
 				require.NoError(t, err)
 				require.NoError(t, lock.Release(t.Context()))
 			})
-			require.LessOrEqual(t, took, 2*distance+2*transport.Overdue)
+			require.LessOrEqual(t, took, 2*rtt+2*transport.Overdue)
 		}
 		require.NoError(t, kept.Err())
 		require.NoError(t, kept.Release(t.Context()))

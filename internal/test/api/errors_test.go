@@ -699,8 +699,8 @@ func TestCancelDuringBackoffReturnsContextError(t *testing.T) {
 // A proxy can return an error even though the server ran the request. The texts
 // are those of Envoy and twemproxy.
 func TestProxyErrorIsAmbiguous(t *testing.T) {
-	for _, answer := range []string{"upstream failure", "ERR Connection timed out", "ERR Connection reset by peer"} {
-		t.Run(answer, func(t *testing.T) {
+	for _, reply := range []string{"upstream failure", "ERR Connection timed out", "ERR Connection reset by peer"} {
+		t.Run(reply, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk := r.locker()
 				lock, err := lk.TryAcquire(t.Context(), "a", time.Minute, redislock.WithWatchdog())
@@ -710,7 +710,7 @@ func TestProxyErrorIsAmbiguous(t *testing.T) {
 						return ""
 					}
 					r.Del("lock:a") // the release has run
-					return answer
+					return reply
 				})
 				require.Error(t, lock.Release(t.Context()))
 				r.FailWith(nil)
@@ -725,7 +725,7 @@ func TestProxyErrorIsAmbiguous(t *testing.T) {
 						return ""
 					}
 					require.NoError(t, r.Set("lock:b", "somebody"))
-					return answer
+					return reply
 				})
 				_, err = lk.TryAcquire(t.Context(), "b", time.Minute)
 				require.Error(t, err)

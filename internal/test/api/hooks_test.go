@@ -176,7 +176,7 @@ func TestQuorumKeyRewritingHook(t *testing.T) {
 			require.NoError(t, err)
 			return lk
 		}
-		forget := func() {
+		flushScripts := func() {
 			synctest.Wait() // let the slower nodes finish
 			for _, r := range q.nodes {
 				r.flushScripts()
@@ -185,13 +185,13 @@ func TestQuorumKeyRewritingHook(t *testing.T) {
 		one, two := locker(), locker()
 		ctx := t.Context()
 		for range 3 {
-			forget()
+			flushScripts()
 			lock, err := one.TryAcquire(ctx, "job", time.Minute)
 			require.NoError(t, err)
-			forget()
+			flushScripts()
 			_, err = two.TryAcquire(ctx, "job", time.Minute)
 			requireFailure(t, err, opAcquire, "lock:job", redislock.ErrNotAcquired)
-			forget()
+			flushScripts()
 			require.NoError(t, q.nodes[0].Admin.Del(ctx, "t:lock:job").Err())
 			require.NoError(t, lock.Extend(ctx, time.Minute), "Extend should retake the free node")
 			synctest.Wait()
@@ -199,7 +199,7 @@ func TestQuorumKeyRewritingHook(t *testing.T) {
 				require.Equal(t, lock.Token(), r.Value("t:lock:job"))
 				r.requireOnePrefix()
 			}
-			forget()
+			flushScripts()
 			require.NoError(t, lock.Release(ctx))
 			synctest.Wait()
 			for _, r := range q.nodes {

@@ -68,9 +68,9 @@ func TestClusterAcceptsSingleSlotNames(t *testing.T) {
 		}
 		t.Run(abbreviate(name), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				var dialled atomic.Bool
+				var dialed atomic.Bool
 				lk := redislock.New(fakeredis.OfflineCluster(t, func(context.Context, string, string) (net.Conn, error) {
-					dialled.Store(true)
+					dialed.Store(true)
 					return nil, memnet.ErrRefused
 				}), redislock.WithPrefix(""))
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -78,7 +78,7 @@ func TestClusterAcceptsSingleSlotNames(t *testing.T) {
 				_, err := lk.TryAcquire(ctx, name, time.Minute)
 				require.Error(t, err)
 				require.NotErrorIs(t, err, redislock.ErrInvalidName)
-				require.True(t, dialled.Load())
+				require.True(t, dialed.Load())
 				fakeredis.RequireNoGoroutines(t)
 			})
 		})

@@ -572,11 +572,11 @@ func TestNilAndZeroLockReturnErrors(t *testing.T) {
 
 // Minting a fence normally uses SET with GET, which Redis 6.0 lacks.
 func TestFencesGrowAcrossHandoffs(t *testing.T) {
-	for _, knows := range []bool{true, false} {
-		t.Run(fmt.Sprintf("SET with GET %t", knows), func(t *testing.T) {
+	for _, supported := range []bool{true, false} {
+		t.Run(fmt.Sprintf("SET with GET %t", supported), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.OnCommand(func(cmd string, args ...string) string {
-					if !knows && strings.EqualFold(cmd, "SET") && slices.Contains(args, "GET") {
+					if !supported && strings.EqualFold(cmd, "SET") && slices.Contains(args, "GET") {
 						return "ERR syntax error"
 					}
 					return ""

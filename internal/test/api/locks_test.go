@@ -717,10 +717,7 @@ func TestWithLocksAlwaysReleases(t *testing.T) {
 				defer cancel()
 				var err error
 				var recovered any
-				fakeredis.Concurrently(2, func(i int) {
-					if i == 0 {
-						return
-					}
+				fakeredis.Concurrently(1, func(int) { // Goexit needs its own goroutine
 					defer func() { recovered = recover() }()
 					err = r.locker().WithLocks(ctx, abc, time.Minute, func(ctx context.Context, locks *redislock.Locks) error {
 						for _, name := range abc {
@@ -752,15 +749,15 @@ func TestWithLocksLimitsReleaseTime(t *testing.T) {
 		fn     func(r *fakeRedis, ctx context.Context, cancel func()) error
 		within time.Duration
 	}{
-		"fn returns": {func(*fakeRedis, context.Context, func()) error { return errWork }, releaseTimeout},
-		"ctx ended":  {func(_ *fakeRedis, _ context.Context, cancel func()) error { cancel(); return errWork }, releaseGrace},
+		"fn returns": {func(*fakeRedis, context.Context, func()) error { return errWork }, finishLimit},
+		"ctx ended":  {func(_ *fakeRedis, _ context.Context, cancel func()) error { cancel(); return errWork }, finishGrace},
 		"one is lost": {func(r *fakeRedis, ctx context.Context, _ func()) error {
 			r.Net.Unstall()
 			r.Del("lock:000003")
 			<-ctx.Done()
 			r.Net.Stall()
 			return errWork
-		}, releaseGrace},
+		}, finishGrace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {

@@ -16,15 +16,15 @@ import (
 	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
-func withLogHook(j *fakeredis.Log, before func(slog.Record)) redislock.Option {
-	return redislock.WithLogger(j.Logger(before))
+func withLogHook(log *fakeredis.Log, before func(slog.Record)) redislock.Option {
+	return redislock.WithLogger(log.Logger(before))
 }
 
 // withBlockedLogger installs a logger that blocks until the test ends.
-func withBlockedLogger(t *testing.T, j *fakeredis.Log) redislock.Option {
+func withBlockedLogger(t *testing.T, log *fakeredis.Log) redislock.Option {
 	release := make(chan struct{})
 	t.Cleanup(func() { close(release) })
-	return withLogHook(j, func(slog.Record) { <-release })
+	return withLogHook(log, func(slog.Record) { <-release })
 }
 
 // The first waiter logs the outage, which must not stall the queue.
@@ -74,11 +74,11 @@ func TestCallsFlushTheirWarnings(t *testing.T) {
 			})
 		},
 	} {
-		for _, endless := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s/background=%t", name, endless), func(t *testing.T) {
+		for _, background := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s/background=%t", name, background), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
 					ctx := t.Context()
-					if endless {
+					if background {
 						ctx = context.Background()
 					}
 					lk := r.locker(withLogHook(r.Log, func(slog.Record) { time.Sleep(5 * time.Millisecond) }))

@@ -47,8 +47,8 @@ const (
 	maxLease              = 100 * 365 * 24 * time.Hour
 	maxText               = 128
 	defaultPollInterval   = 5 * time.Second
-	releaseGrace          = 750 * time.Millisecond
-	releaseTimeout        = 5 * time.Second
+	finishGrace           = 750 * time.Millisecond
+	finishLimit           = 5 * time.Second
 	maxAttemptTimes       = 100
 	flushTimeout          = 250 * time.Millisecond
 	cleanupWindow         = 15 * time.Second

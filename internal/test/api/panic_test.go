@@ -148,29 +148,29 @@ func TestSubscribePanicFallsBackToPolling(t *testing.T) {
 }
 
 // panickingCluster wraps a cluster client and panics in the method named by
-// odd.
+// failing.
 type panickingCluster struct {
 	redislock.Client
 	transport.Topology
-	odd *atomic.Value
+	failing *atomic.Value
 }
 
 func (c panickingCluster) MasterForKey(ctx context.Context, key string) (*redis.Client, error) {
-	if c.odd.Load() == "MasterForKey" {
+	if c.failing.Load() == "MasterForKey" {
 		panic("oh no")
 	}
 	return c.Topology.MasterForKey(ctx, key)
 }
 
 func (c panickingCluster) ReloadState(ctx context.Context) {
-	if c.odd.Load() == "ReloadState" {
+	if c.failing.Load() == "ReloadState" {
 		panic("oh no")
 	}
 	c.Topology.ReloadState(ctx)
 }
 
 func (c panickingCluster) ForEachMaster(ctx context.Context, fn func(context.Context, *redis.Client) error) error {
-	if c.odd.Load() == "ForEachMaster" {
+	if c.failing.Load() == "ForEachMaster" {
 		panic("oh no")
 	}
 	return c.Topology.ForEachMaster(ctx, fn)
@@ -180,13 +180,13 @@ func TestTopologyPanicIsContained(t *testing.T) {
 	for _, method := range []string{"MasterForKey", "ReloadState", "ForEachMaster"} {
 		t.Run(method, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				var odd atomic.Value
-				odd.Store("")
+				var failing atomic.Value
+				failing.Store("")
 				cluster := r.cluster()
-				lk := r.lockerOn(panickingCluster{cluster, cluster, &odd})
+				lk := r.lockerOn(panickingCluster{cluster, cluster, &failing})
 				lock, err := lk.TryAcquire(t.Context(), "a", 30*time.Second, redislock.WithWatchdog())
 				require.NoError(t, err)
-				odd.Store(method)
+				failing.Store(method)
 				r.FailWith(func(string) string { return "CLUSTERDOWN The cluster is down" })
 				require.Error(t, lock.Extend(t.Context(), 30*time.Second))
 				r.FailWith(func(string) string { return "" })
@@ -205,7 +205,7 @@ func TestTopologyPanicIsContained(t *testing.T) {
 // result has the wrong type.
 type mock struct {
 	fakeredis.NopHook
-	answers map[string]any // by script
+	replies map[string]any // by script
 }
 
 func (m *mock) ProcessHook(redis.ProcessHook) redis.ProcessHook {
@@ -225,13 +225,13 @@ func (m *mock) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipel
 
 func (m *mock) process(cmd redis.Cmder) error {
 	for op, s := range fakeredis.Scripts {
-		if answer, expected := m.answers[op]; expected && cmd.Args()[1] == s.Digest {
+		if reply, expected := m.replies[op]; expected && cmd.Args()[1] == s.Digest {
 			v := reflect.ValueOf(cmd).Elem().FieldByName("val")
 			if !v.IsValid() {
 				panic("cmd did not find key 'val'")
 			}
 			v = reflect.NewAt(v.Type(), unsafe.Pointer(v.UnsafeAddr())).Elem()
-			v.Set(reflect.ValueOf(answer)) // panics on a type mismatch
+			v.Set(reflect.ValueOf(reply)) // panics on a type mismatch
 			return nil
 		}
 	}
@@ -252,7 +252,7 @@ func TestReflectionBasedMockWorks(t *testing.T) {
 				ctx, cancel := ctx(t)
 				defer cancel()
 				client := r.Connect()
-				m := &mock{answers: map[string]any{opAcquire: "1700000000000000", opRelease: int64(1)}}
+				m := &mock{replies: map[string]any{opAcquire: "1700000000000000", opRelease: int64(1)}}
 				client.AddHook(m)
 				lk := r.lockerOn(client)
 				lock, err := lk.TryAcquire(ctx, "a", time.Minute)

@@ -226,9 +226,8 @@ func TestQuorumRejectsGrantAfterLease(t *testing.T) {
 
 func TestQuorumOfOneTakesOneRoundTrip(t *testing.T) {
 	inQuorum(t, 1, func(t *testing.T, q *fakeQuorum) {
-		before := q.nodes[0].CommandCount()
 		lock := q.acquire("a", time.Minute)
-		require.Equal(t, before+1, q.nodes[0].Requests(opAcquire)+before)
+		require.Equal(t, 1, q.nodes[0].Requests(opAcquire))
 		require.Zero(t, q.nodes[0].Requests(opRaise))
 		require.NoError(t, lock.Release(t.Context()))
 	})
@@ -278,11 +277,11 @@ func TestQuorumWaitersPollWithoutSubscription(t *testing.T) {
 			got <- time.Now()
 		}()
 		time.Sleep(10 * time.Second)
-		asked := q.nodes[0].Requests(opAcquire)
+		attempts := q.nodes[0].Requests(opAcquire)
 		time.Sleep(100 * time.Second)
-		asked = q.nodes[0].Requests(opAcquire) - asked
-		require.Less(t, asked, 401)
-		require.Greater(t, asked, 199)
+		attempts = q.nodes[0].Requests(opAcquire) - attempts
+		require.Less(t, attempts, 401)
+		require.Greater(t, attempts, 199)
 		require.Len(t, q.nodes[0].Logged("waiting by polling"), 1)
 		released := time.Now()
 		require.NoError(t, lock.Release(t.Context()))

@@ -22,34 +22,33 @@ type faultInjector struct {
 	rnd *rand.Rand
 }
 
-func (tr *faultInjector) inject() {
+func (in *faultInjector) inject() {
 	ops := []string{opAcquire, opExtend, opRelease, opRaise, opRetake, opHandBack, opInspect, opRevoke, opBreak}
 	kinds := []memnet.Kind{memnet.LoseReply, memnet.CutReply, memnet.CutRequest}
-	for _, r := range tr.q.nodes {
-		for range tr.rnd.IntN(3) {
-			r.Net.Fail(ops[tr.rnd.IntN(len(ops))], kinds[tr.rnd.IntN(len(kinds))], 1)
+	for _, r := range in.q.nodes {
+		for range in.rnd.IntN(3) {
+			r.Net.Fail(ops[in.rnd.IntN(len(ops))], kinds[in.rnd.IntN(len(kinds))], 1)
 		}
-		for range tr.rnd.IntN(4) { // delay past the node timeout
-			arrive := r.Net.Delay(ops[tr.rnd.IntN(len(ops))])
-			time.AfterFunc(time.Duration(tr.rnd.Int64N(int64(2*time.Second))), arrive)
+		for range in.rnd.IntN(4) { // delay past the node timeout
+			arrive := r.Net.Delay(ops[in.rnd.IntN(len(ops))])
+			time.AfterFunc(time.Duration(in.rnd.Int64N(int64(2*time.Second))), arrive)
 		}
-		slowest := []int64{1, 10, 60}[tr.rnd.IntN(3)]
-		seed := tr.rnd.Int64N(1000)
+		slowest := []int64{1, 10, 60}[in.rnd.IntN(3)]
+		seed := in.rnd.Int64N(1000)
 		var n atomic.Int64
 		r.Net.SetLatency(func() time.Duration {
 			return time.Duration((n.Add(1)*7919+seed)%1000*slowest) * time.Millisecond / 1000
 		})
 	}
-	if tr.rnd.IntN(4) == 0 {
-		r := tr.q.nodes[tr.rnd.IntN(len(tr.q.nodes))]
+	if in.rnd.IntN(4) == 0 {
+		r := in.q.nodes[in.rnd.IntN(len(in.q.nodes))]
 		r.Net.Down()
 		time.AfterFunc(time.Second, r.Net.Up)
 	}
 }
 
 // Processes contend while requests of every kind are lost, cut or delayed. The
-// nodes keep their data. This run is short: finding a handback without a bound
-// took twelve seeds of 200 s.
+// nodes keep their data. Rare interleavings need more seeds and longer runs.
 func TestQuorumExclusionUnderFaults(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -63,9 +62,9 @@ func TestQuorumExclusionUnderFaults(t *testing.T) {
 					lk, rnd := q.locker(redislock.WithNodeTimeout(100*time.Millisecond)), rand.New(rand.NewPCG(seed, uint64(i)))
 					wg.Go(func() { f.contend(ctx, t, lk, rnd) })
 				}
-				tr := &faultInjector{q: q, rnd: rand.New(rand.NewPCG(seed, 99))}
+				in := &faultInjector{q: q, rnd: rand.New(rand.NewPCG(seed, 99))}
 				for ctx.Err() == nil {
-					tr.inject()
+					in.inject()
 					time.Sleep(300 * time.Millisecond)
 				}
 				wg.Wait()

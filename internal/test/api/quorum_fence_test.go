@@ -137,10 +137,10 @@ func TestQuorumTreatsGarbageFenceAsLost(t *testing.T) {
 }
 
 func TestQuorumRejectsMalformedWriteBackReply(t *testing.T) {
-	for _, odd := range []string{"OK", "2", "-1", "x y"} {
+	for _, reply := range []string{"OK", "2", "-1", "x y"} {
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 			for _, r := range q.nodes {
-				r.StubReply(opRaise, odd)
+				r.StubReply(opRaise, reply)
 			}
 			q.setClocks(0, time.Second, 2*time.Second)
 			_, err := q.TryAcquire(t.Context(), "a", time.Minute)

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -61,7 +60,6 @@ func TestQuorumErrorNamesFailedNodes(t *testing.T) {
 func TestQuorumReturnsServerErrors(t *testing.T) {
 	const wrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-		require.NoError(t, errors.Join(q.nodes[0].Set("x", "y")))
 		_, err := q.nodes[0].Lpush("lock:a", "x")
 		require.NoError(t, err)
 		lock := q.acquire("a", time.Minute)
@@ -71,8 +69,8 @@ func TestQuorumReturnsServerErrors(t *testing.T) {
 		require.NoError(t, err)
 		for name, acquire := range acquirers {
 			_, err = acquire(q.Locker, t.Context(), "a", time.Minute)
-			var answer redis.Error
-			require.ErrorAs(t, err, &answer, name)
+			var reply redis.Error
+			require.ErrorAs(t, err, &reply, name)
 			require.ErrorContains(t, err, wrongType)
 			requireFailure(t, err, opAcquire, "lock:a")
 			require.False(t, transport.IsTransient(err))
@@ -245,8 +243,8 @@ func TestQuorumLeavesNoGoroutine(t *testing.T) {
 	})
 }
 
-// An oddClient is not comparable, and a wrapper hides that.
-type oddClient struct {
+// An incomparableClient panics as a map key, even inside a comparable wrapper.
+type incomparableClient struct {
 	redislock.Client
 	_ []int
 }
@@ -255,7 +253,7 @@ type wrapper struct{ redislock.Client }
 
 func TestNewQuorumHandlesIncomparableClients(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		_, err := redislock.NewQuorum([]redislock.Client{wrapper{oddClient{Client: r.Client}}, wrapper{oddClient{Client: r.Client}}})
+		_, err := redislock.NewQuorum([]redislock.Client{wrapper{incomparableClient{Client: r.Client}}, wrapper{incomparableClient{Client: r.Client}}})
 		require.ErrorContains(t, err, "same server")
 	})
 }

@@ -47,7 +47,7 @@ func TestQuorumReleaseReportsMajority(t *testing.T) {
 	}
 }
 
-func TestQuorumReleaseAsksEachNodeOnce(t *testing.T) {
+func TestQuorumReleaseSendsOneRequestPerNode(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		require.NoError(t, q.acquire("a", time.Minute).Release(t.Context()))
 		time.Sleep(cleanupWindow)
@@ -86,7 +86,7 @@ func TestQuorumCleansUpLostRelease(t *testing.T) {
 		}
 		requireNoQuorum(t, lock.Release(t.Context()), 1, 2)
 		for _, r := range q.nodes[1:] {
-			stateSilent.end(r)
+			r.Net.ClearFaults()
 		}
 		time.Sleep(cleanupWindow)
 		q.requireFree("a")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -212,26 +213,26 @@ func TestWithLockBoundsWaitForRelease(t *testing.T) {
 		fn   func(ctx context.Context, cancel func()) error
 		want time.Duration
 	}{
-		"long lease":      {time.Minute, func(context.Context, func()) error { return errWork }, releaseTimeout},
-		"endless lease":   {1<<63 - 1, func(context.Context, func()) error { return errWork }, releaseTimeout},
+		"long lease":      {time.Minute, func(context.Context, func()) error { return errWork }, finishLimit},
+		"endless lease":   {1<<63 - 1, func(context.Context, func()) error { return errWork }, finishLimit},
 		"short lease":     {3 * time.Second, func(context.Context, func()) error { return errWork }, fakeredis.Validity(3 * time.Second)},
 		"fn was slow":     {9 * time.Second, func(context.Context, func()) error { time.Sleep(7 * time.Second); return errWork }, fakeredis.Validity(9*time.Second) - 7*time.Second},
-		"shortest lease":  {100 * time.Millisecond, func(context.Context, func()) error { return errWork }, releaseGrace},
-		"lost":            {time.Second, func(ctx context.Context, _ func()) error { <-ctx.Done(); return errWork }, releaseGrace},
-		"fn panics":       {time.Minute, func(context.Context, func()) error { panic(errWork) }, releaseGrace},
-		"fn calls Goexit": {time.Minute, func(context.Context, func()) error { runtime.Goexit(); return nil }, releaseGrace},
-		"ctx has ended":   {time.Minute, func(_ context.Context, cancel func()) error { cancel(); return errWork }, releaseGrace},
+		"shortest lease":  {100 * time.Millisecond, func(context.Context, func()) error { return errWork }, finishGrace},
+		"lost":            {time.Second, func(ctx context.Context, _ func()) error { <-ctx.Done(); return errWork }, finishGrace},
+		"fn panics":       {time.Minute, func(context.Context, func()) error { panic(errWork) }, finishGrace},
+		"fn calls Goexit": {time.Minute, func(context.Context, func()) error { runtime.Goexit(); return nil }, finishGrace},
+		"ctx has ended":   {time.Minute, func(_ context.Context, cancel func()) error { cancel(); return errWork }, finishGrace},
 		"ctx ends later": {time.Minute, func(_ context.Context, cancel func()) error {
 			time.AfterFunc(time.Second, cancel)
 			return errWork
-		}, time.Second + releaseGrace},
+		}, time.Second + finishGrace},
 		"ctx ends at the limit": {time.Minute, func(_ context.Context, cancel func()) error {
-			time.AfterFunc(releaseTimeout-releaseGrace/2, cancel)
+			time.AfterFunc(finishLimit-finishGrace/2, cancel)
 			return errWork
-		}, releaseTimeout},
+		}, finishLimit},
 	} {
 		for _, endless := range []bool{true, false} {
-			if endless && len(name) > 3 && name[:3] == "ctx" {
+			if endless && strings.HasPrefix(name, "ctx") {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/endless ctx %t", name, endless), func(t *testing.T) {

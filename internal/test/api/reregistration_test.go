@@ -240,15 +240,15 @@ func TestLateReregistrationKeepsPlace(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.acquire("a", time.Hour)
 				client := r.Connect()
-				var distance delayHook
-				client.AddHook(&distance)
+				var delay delayHook
+				client.AddHook(&delay)
 				far := waitFor(t.Context(), r.lockerOn(client, redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
 				first := waitFor(t.Context(), r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
 				second := waitFor(t.Context(), r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
-				distance.by.Store(int64(late))
+				delay.by.Store(int64(late))
 				r.Del("lock:a")
 				_, err := r.locker().TryAcquire(t.Context(), "a", time.Hour)
 				require.ErrorIs(t, err, redislock.ErrNotAcquired)

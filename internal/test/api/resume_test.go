@@ -170,17 +170,17 @@ func TestBackgroundReleaseEndsAllHandles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk := r.locker()
-				var own, twin *redislock.Lock
+				var own, sibling *redislock.Lock
 				var end func()
 				err := lk.WithLock(t.Context(), "a", time.Minute, func(_ context.Context, lock *redislock.Lock) (err error) {
 					own = lock
-					twin, err = lk.Resume(t.Context(), "a", lock.Token(), time.Minute)
+					sibling, err = lk.Resume(t.Context(), "a", lock.Token(), time.Minute)
 					end = refuse(r)
 					return err
 				})
 				require.Error(t, err)
 				require.ErrorIs(t, own.Err(), redislock.ErrReleased)
-				require.ErrorIs(t, twin.Err(), redislock.ErrLost)
+				require.ErrorIs(t, sibling.Err(), redislock.ErrLost)
 				_, err = lk.Resume(t.Context(), "a", own.Token(), time.Minute)
 				require.ErrorIs(t, err, redislock.ErrReleased)
 				end() // from now on the lock may be released at any moment

@@ -438,7 +438,6 @@ func TestAcquireClearsOwnRevokedGrant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.Net.Fail(opAcquire, memnet.LoseReply, 1)
-				r.Connect()
 				type result struct {
 					lock *redislock.Lock
 					err  error

@@ -452,8 +452,8 @@ func TestServerErrorsSurfaceAtOnce(t *testing.T) {
 					require.Zero(t, fakeredis.Elapsed(func() { _, err = acquire(r.locker(), t.Context(), "a", time.Minute) }))
 					requireFailure(t, err, opAcquire, "lock:a")
 					require.ErrorContains(t, err, text)
-					var answer redis.Error
-					require.ErrorAs(t, err, &answer, "the go-redis error should be wrapped")
+					var reply redis.Error
+					require.ErrorAs(t, err, &reply, "the go-redis error should be wrapped")
 					attempts := 1
 					if redis.IsReadOnlyError(err) {
 						attempts++ // once more on a new connection

@@ -31,16 +31,16 @@ func waitWith(method string, ctx context.Context, lk *redislock.Locker, opts ...
 }
 
 func TestWaitLimitReturnsOnlyErrNotAcquired(t *testing.T) {
-	for _, endless := range []bool{false, true} {
+	for _, background := range []bool{false, true} {
 		for _, method := range waitingMethods {
-			for _, obeys := range []bool{false, true} {
-				t.Run(fmt.Sprint(method, " ", endless, " ", obeys), func(t *testing.T) {
+			for _, ctxTimeouts := range []bool{false, true} {
+				t.Run(fmt.Sprint(method, " ", background, " ", ctxTimeouts), func(t *testing.T) {
 					inBubble(t, func(t *testing.T, r *fakeRedis) {
 						ctx := t.Context()
-						if endless {
+						if background {
 							ctx = context.Background()
 						}
-						lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = obeys }))
+						lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = ctxTimeouts }))
 						holder := r.acquire("a", time.Hour)
 						for _, d := range []time.Duration{time.Nanosecond, 10 * time.Millisecond, time.Second, time.Minute} {
 							took := fakeredis.Elapsed(func() {
@@ -190,10 +190,10 @@ func TestWaitLimitDuringOutageReportsOutage(t *testing.T) {
 
 // The limit passes before the first reply arrives.
 func TestWaitLimitDuringStall(t *testing.T) {
-	for _, obeys := range []bool{false, true} {
-		t.Run(fmt.Sprint(obeys), func(t *testing.T) {
+	for _, ctxTimeouts := range []bool{false, true} {
+		t.Run(fmt.Sprint(ctxTimeouts), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = obeys }))
+				lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = ctxTimeouts }))
 				for range 2 { // warm up the connection
 					lock, err := lk.Acquire(t.Context(), "a", time.Minute)
 					require.NoError(t, err)

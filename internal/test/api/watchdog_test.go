@@ -419,7 +419,7 @@ func TestReleaseDoesNotWaitForRenewal(t *testing.T) {
 	})
 }
 
-func TestReleaseStopsRenewal(t *testing.T) {
+func TestSlowReleaseStopsRenewalAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lock := r.acquire("a", 3*time.Second, redislock.WithWatchdog())
 		arrive := r.Net.Delay(opRelease)
@@ -588,14 +588,14 @@ func TestNoPathLeaksGoroutines(t *testing.T) {
 			_, err := r.locker().TryAcquire(t.Context(), "a", time.Second, redislock.WithWatchdog())
 			require.Error(t, err)
 		},
-		"cancelled in flight": func(t *testing.T, r *fakeRedis) {
+		"canceled in flight": func(t *testing.T, r *fakeRedis) {
 			r.Net.Stall()
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 			defer cancel()
 			_, err := r.locker().Acquire(ctx, "a", time.Second, redislock.WithWatchdog())
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		},
-		"calls cancelled in flight": func(t *testing.T, r *fakeRedis) {
+		"calls canceled in flight": func(t *testing.T, r *fakeRedis) {
 			lock := r.acquire("a", 3*time.Second, redislock.WithWatchdog())
 			r.Net.Stall()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
