@@ -727,10 +727,11 @@ func TestProxyErrorIsAmbiguous(t *testing.T) {
 					require.NoError(t, r.Set("lock:b", "somebody"))
 					return reply
 				})
+				releases := r.Requests(opRelease)
 				_, err = lk.TryAcquire(t.Context(), "b", time.Minute)
 				require.Error(t, err)
 				time.Sleep(time.Second)
-				require.Positive(t, r.Requests(opRelease), "the possible acquisition should be cleaned up")
+				require.Greater(t, r.Requests(opRelease), releases, "the possible acquisition should be cleaned up")
 			})
 		})
 	}

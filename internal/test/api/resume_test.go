@@ -73,13 +73,9 @@ func TestResumeNeverCreates(t *testing.T) {
 // must not become part of the token.
 func TestResumeKeepsMetadataOutOfToken(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		lock := r.acquire("a", time.Minute, redislock.WithMetadata("pod-7"))
-		resumed, err := r.locker().Resume(t.Context(), "a", r.Value("lock:a"), time.Minute)
-		if err == nil {
-			require.Equal(t, lock.Token(), resumed.Token())
-		} else {
-			requireFailure(t, err, opResume, "lock:a", redislock.ErrNotHeld)
-		}
+		r.acquire("a", time.Minute, redislock.WithMetadata("pod-7"))
+		_, err := r.locker().Resume(t.Context(), "a", r.Value("lock:a"), time.Minute)
+		requireFailure(t, err, opResume, "lock:a", redislock.ErrNotHeld)
 	})
 }
 

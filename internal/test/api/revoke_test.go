@@ -146,7 +146,8 @@ func TestWaitersAreServedAfterRevokedHolderNotices(t *testing.T) {
 		"remote": func(r *fakeRedis, _ *redislock.Locker) *redislock.Locker { return r.operator() },
 		"local":  func(_ *fakeRedis, holder *redislock.Locker) *redislock.Locker { return holder },
 		"remote polling": func(r *fakeRedis, _ *redislock.Locker) *redislock.Locker {
-			return r.lockerOn(struct{ redislock.Client }{r.Connect()})
+			r.refuseSubscriptions()
+			return r.operator()
 		},
 	} {
 		for name, way := range detections {

@@ -147,9 +147,6 @@ func TestUnexpectedRepliesAreErrors(t *testing.T) {
 						return cmd == "EVALSHA"
 					})
 					err := do(t.Context(), lk, lock)
-					if call == "Release" && name == "half" {
-						return // extra elements are allowed
-					}
 					require.Error(t, err)
 					var e *redislock.Error
 					require.ErrorAs(t, err, &e)
@@ -208,11 +205,9 @@ func TestReleaseServesTheQueue(t *testing.T) {
 				for i, ticket := range test.queue {
 					_, _ = r.ZAdd(queue, float64(i), ticket)
 				}
-				reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["release"].Source, keys, test.args...).Text()
-				if err != nil {
-					reply = "1"
-				}
-				require.Regexp(t, "^"+test.reply+"( [0-9]{15,16}){0,2} ?$", reply)
+				reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["release"].Source, keys, test.args...).Result()
+				require.NoError(t, err)
+				require.Regexp(t, "^"+test.reply+"( [0-9]{15,16}){0,2} ?$", fmt.Sprint(reply))
 				left, _ := r.ZMembers(queue)
 				require.Equal(t, test.after, left)
 				if r.Exists(lock) {

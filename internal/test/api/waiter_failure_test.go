@@ -210,12 +210,10 @@ func TestRejectedWaiterDoesNotBlockQueue(t *testing.T) {
 		client.AddHook(&q)
 		lk := r.lockerOn(client)
 		holder := r.acquire("a", time.Hour)
-		q.refuse("A", "C")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		a := waitFor(tenantContext(ctx, "A"), lk, "a", time.Minute)
 		c := waitFor(tenantContext(ctx, "C"), lk, "a", time.Minute)
-		q.refuse()
 		time.Sleep(time.Second) // let them find the lock held
 		q.refuse("A", "C")
 		b := waitFor(tenantContext(ctx, "B"), lk, "a", time.Minute)
