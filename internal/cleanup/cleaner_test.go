@@ -214,3 +214,22 @@ func TestTaskExpiresDuringEndlessOutage(t *testing.T) {
 		c.requireNone(t)
 	})
 }
+
+func TestAttemptsStaySpacedAfterLongOutage(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		c := newTestCleaner(r)
+		r.SetRTT(10 * time.Millisecond)
+		r.Net.Down()
+		task := orphan(t, "a")
+		task.Lost = true
+		c.Add(task)
+		time.Sleep(5 * time.Minute) // enough doublings to overflow a Duration
+		r.Net.Up()
+		time.Sleep(Window / 2)
+		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
+		time.Sleep(Window)
+		require.Empty(t, r.LockKeys())
+		require.Less(t, r.Requests("release"), 20)
+		c.requireNone(t)
+	})
+}

@@ -290,7 +290,7 @@ func (w *worker) retry(task *Task, now time.Time, failed bool) {
 		w.cleaner.retire(task)
 	default:
 		pause := task.pause
-		task.pause *= 2
+		task.pause = min(2*pause, Window)
 		if failed { // the server may recover at any time
 			pause = min(pause, maxPause)
 		}
