@@ -28,11 +28,15 @@ const (
 	maxReloads = 10
 )
 
-// observe refreshes the topology if a round trip ended in an outage.
+// observe refreshes the topology if a round trip ended in an outage. Only a
+// successful command proves that the client has a topology.
 func (c *cluster) observe(batch []*Call, cmds []Once) {
 	for i, call := range batch {
 		switch err := cmds[i].err; {
-		case err == nil || !IsOutage(err):
+		case err == nil:
+			c.loaded.Store(true)
+			continue
+		case !IsOutage(err): // may be the reply to CLUSTER SLOTS
 			continue
 		case IsServerReply(err) || call.Finished(): // the key's node is not at fault
 			c.RefreshTopology("")
@@ -41,7 +45,6 @@ func (c *cluster) observe(batch []*Call, cmds []Once) {
 		}
 		return
 	}
-	c.loaded.Store(true)
 }
 
 func (c *cluster) RefreshTopology(key string) {
