@@ -2,7 +2,6 @@
 package cleanup
 
 import (
-	"container/heap"
 	"context"
 	"slices"
 	"sync"
@@ -90,7 +89,7 @@ func (c *Cleaner) register(t *Task) (entered *Task, calls []*transport.Call) {
 		due = now
 	}
 	t.Ctx = context.WithoutCancel(t.Ctx)
-	t.index, t.pause = unscheduled, minPause
+	t.next.Value, t.pause = t, minPause
 	t.giveUpAt = now.Add(Window + t.lifetime(c.cfg))
 	t.Update()
 	if t.Clean() {
@@ -157,19 +156,9 @@ func (c *Cleaner) schedule(t *Task, due time.Time) *worker {
 		w = &worker{cleaner: c, server: server}
 		c.servers[server] = w
 	}
-	if t.index != unscheduled && t.queue != &w.pending {
-		heap.Remove(t.queue, t.index)
+	if t.next.Heap() != &w.queue || due.Before(t.next.Due()) {
+		w.queue.Schedule(&t.next, due)
 	}
-	t.queue = &w.pending
-	if t.index != unscheduled {
-		if due.Before(t.Due) {
-			t.Due = due
-			heap.Fix(&w.pending, t.index)
-		}
-		return w
-	}
-	t.Due = due
-	heap.Push(&w.pending, t)
 	return w
 }
 
@@ -189,9 +178,7 @@ func (c *Cleaner) setPending(t *Task, pending bool) {
 func (c *Cleaner) finish(t *Task) {
 	t.done = true
 	c.setPending(t, false)
-	if t.index != unscheduled {
-		heap.Remove(t.queue, t.index)
-	}
+	t.next.Remove()
 	if c.byToken[t.Token.Text] == t {
 		delete(c.byToken, t.Token.Text)
 	}
@@ -199,10 +186,9 @@ func (c *Cleaner) finish(t *Task) {
 
 // retire stops retrying t. If it has calls in flight, callEnded resumes it.
 func (c *Cleaner) retire(t *Task) {
+	t.next.Remove()
 	if !t.InFlight() {
 		c.finish(t)
-	} else if t.index != unscheduled {
-		heap.Remove(t.queue, t.index)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -29,12 +30,13 @@ const (
 // in the socket buffer of a stalled server, so attempts then continue for
 // [Window]. Anything later expires with its TTL.
 //
-// The first four fields are immutable. Cleaner.mu guards the rest.
+// The first five fields are immutable. Cleaner.mu guards the rest.
 type Task struct {
 	Ctx   context.Context // supplies values only
 	Keys  protocol.Keys
 	Token protocol.Token
 	TTL   time.Duration // of the lock
+	Due   time.Time     // of the first attempt; zero means now
 
 	Kept   protocol.MinHold // zero unless the task completes a release
 	Ticket *protocol.Ticket // to withdraw, or nil
@@ -43,14 +45,12 @@ type Task struct {
 	pending bool // see Cleaner.setPending
 	done    bool
 
-	queue    *taskHeap     // the heap that it was last in
-	index    int           // position in queue
-	Due      time.Time     // of the next attempt
-	attempts int           // in flight and not abandoned
-	pause    time.Duration // before the next attempt
-	version  int           // incremented by invalidate
-	since    time.Time     // start of the Window; zero until an attempt is sent
-	giveUpAt time.Time     // applies if no attempt can be sent
+	next     deadline.Entry[*Task] // in a worker's queue while an attempt is scheduled
+	attempts int                   // in flight and not abandoned
+	pause    time.Duration         // before the next attempt
+	version  int                   // incremented by invalidate
+	since    time.Time             // start of the Window; zero until an attempt is sent
+	giveUpAt time.Time             // applies if no attempt can be sent
 }
 
 // lifetime returns how long the lock or ticket can survive in Redis.
@@ -100,32 +100,4 @@ func (t *Task) merge(other *Task) bool {
 // and NOPERM, can clear at any moment.
 func isPermanent(err error) bool {
 	return errors.Is(err, redis.ErrClosed) || transport.HasState(err, "WRONGTYPE")
-}
-
-// taskHeap is a min-heap of tasks by due time.
-type taskHeap []*Task
-
-const unscheduled = -1 // index of a task that is in no heap
-
-func (h taskHeap) Len() int           { return len(h) }
-func (h taskHeap) Less(i, j int) bool { return h[i].Due.Before(h[j].Due) }
-
-func (h taskHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
-}
-
-func (h *taskHeap) Push(x any) {
-	t := x.(*Task)
-	t.index = len(*h)
-	*h = append(*h, t)
-}
-
-func (h *taskHeap) Pop() any {
-	last := len(*h) - 1
-	t := (*h)[last]
-	(*h)[last] = nil
-	*h = (*h)[:last]
-	t.index = unscheduled
-	return t
 }

@@ -1,11 +1,11 @@
 package cleanup
 
 import (
-	"container/heap"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -15,7 +15,7 @@ import (
 type worker struct {
 	cleaner *Cleaner
 	server  string
-	pending taskHeap
+	queue   deadline.Heap[*Task]
 	batches []*batch
 
 	pause     time.Duration // backoff after a batch without any reply
@@ -94,15 +94,15 @@ func (w *worker) reschedule(task *Task, due, now time.Time) bool {
 // nextBatch returns a batch of due tasks, or nil if there are none.
 func (w *worker) nextBatch(now time.Time) *batch {
 	b := &batch{began: now}
-	for size := 0; len(w.pending) > 0 && len(b.attempts) < maxBatchSize && size < maxBatchBytes; {
-		task := w.pending[0]
-		if task.Due.After(now) {
+	for size := 0; w.queue.Len() > 0 && len(b.attempts) < maxBatchSize && size < maxBatchBytes; {
+		task := w.queue.First().Value
+		if task.next.Due().After(now) {
 			break
 		}
 		if !w.reschedule(task, now, now) {
 			continue
 		}
-		heap.Pop(&w.pending)
+		task.next.Remove()
 		task.Update()
 		if task.Clean() {
 			w.cleaner.finish(task)
@@ -122,7 +122,7 @@ func (w *worker) nextBatch(now time.Time) *batch {
 // passes on those whose slot has moved.
 func (w *worker) review(now time.Time) {
 	w.reviewed = now
-	for _, task := range slices.Clone(w.pending) {
+	for _, task := range w.queue.Values() {
 		task.Update()
 		switch {
 		case task.Clean():
@@ -130,7 +130,7 @@ func (w *worker) review(now time.Time) {
 		case task.expired(now):
 			w.cleaner.retire(task)
 		default:
-			w.reschedule(task, task.Due, now)
+			w.reschedule(task, task.next.Due(), now)
 		}
 	}
 }
@@ -143,8 +143,8 @@ func (w *worker) setTimer(now time.Time) {
 			next = at
 		}
 	}
-	if len(w.pending) > 0 {
-		consider(w.pending[0].Due)
+	if w.queue.Len() > 0 {
+		consider(w.queue.First().Due())
 		consider(w.notBefore)
 		consider(w.reviewed.Add(AttemptTimeout))
 	}
@@ -152,7 +152,7 @@ func (w *worker) setTimer(now time.Time) {
 		if !b.abandoned {
 			consider(b.began.Add(AttemptTimeout))
 		}
-		if len(w.pending) > 0 {
+		if w.queue.Len() > 0 {
 			consider(b.began.Add(overdueAfter))
 			consider(b.began.Add(forgetAfter))
 		}
@@ -165,7 +165,7 @@ func (w *worker) setTimer(now time.Time) {
 	case w.timer != nil:
 		w.timer.Stop()
 	}
-	if len(w.pending) == 0 && len(w.batches) == 0 && w.cleaner.servers[w.server] == w {
+	if w.queue.Len() == 0 && len(w.batches) == 0 && w.cleaner.servers[w.server] == w {
 		delete(w.cleaner.servers, w.server)
 	}
 }
@@ -285,7 +285,7 @@ func (w *worker) conclude(a *attempt, now time.Time) {
 // retry schedules another attempt unless one is scheduled or in flight.
 func (w *worker) retry(task *Task, now time.Time, failed bool) {
 	switch {
-	case task.done || task.attempts > 0 || task.index != unscheduled:
+	case task.done || task.attempts > 0 || task.next.Heap() != nil:
 	case task.expired(now):
 		w.cleaner.retire(task)
 	default:

@@ -1,4 +1,4 @@
-// Package deadline waits with a time limit and a grace period.
+// Package deadline provides time limits for waits, and a heap of due times.
 package deadline
 
 import "time"

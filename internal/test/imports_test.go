@@ -24,7 +24,7 @@ var allowedImports = map[string][]string{
 	"redlock":   {"backend", "cleanup", "lease", "protocol", "transport"},
 	"backend":   {"cleanup", "lease", "protocol", "transport"},
 	"waitq":     {"lease", "protocol", "transport"},
-	"cleanup":   {"protocol", "transport"},
+	"cleanup":   {"deadline", "protocol", "transport"},
 	"diagnose":  {"protocol", "transport"},
 	"protocol":  {"transport"},
 	"dispatch":  {"deadline"},
@@ -34,7 +34,7 @@ var allowedImports = map[string][]string{
 	"registry":  nil,
 	"testhook":  nil,
 	"transport": nil,
-	"window":    nil,
+	"window":    {"deadline"},
 }
 
 func TestInternalImports(t *testing.T) {
