@@ -57,6 +57,15 @@ func (s *Single) Remove(ctx context.Context, a protocol.Removal) (was protocol.I
 	return was, err
 }
 
+// Tick implements [Backend].
+func (s *Single) Tick(ctx context.Context, a protocol.TickArgs) (protocol.TickReply, error) {
+	_, reply, err := s.conn.Send(ctx, a.Request(s.cfg, s.replyTimeout(a.Spec.TTL/3)))
+	if err != nil {
+		return protocol.TickReply{}, err
+	}
+	return protocol.ParseTick(reply)
+}
+
 // Coalesce implements [Backend].
 func (s *Single) Coalesce(n int) { s.conn.Coalesce(n) }
 

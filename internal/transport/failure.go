@@ -10,6 +10,15 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
+var (
+	// ErrInterrupted stands in for the result of a call until it returns,
+	// because a client hook may panic or end the goroutine.
+	ErrInterrupted = errors.New("interrupted by a panic or runtime.Goexit")
+
+	// ErrNotReplicated reports that too few replicas acknowledged a request.
+	ErrNotReplicated = errors.New("lock is not replicated")
+)
+
 // A Failure is an error that classifies itself. Errors from go-redis, a server
 // or a hook are classified by their type and text instead.
 type Failure interface {
