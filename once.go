@@ -128,6 +128,6 @@ func (l *Lock) sendTick(ctx context.Context, a protocol.TickArgs) (protocol.Tick
 			!transport.Sleep(ctx, min(backoff.Next(), max(l.term.Remaining()/4, time.Millisecond))):
 			return 0, transport.WithContextError(ctx, err)
 		}
-		a.Unbatched = transport.MaybeAnothers(err)
+		a.Unbatched = transport.MaybeCollateral(err)
 	}
 }

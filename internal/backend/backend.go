@@ -35,27 +35,28 @@ type Backend interface {
 	Pushed(token string)
 }
 
-// A Claim sends the requests of one token for one name, and tracks what they
-// have left in Redis or still may. An acquisition passes it on to its Lock. It
-// is safe for concurrent use.
+// A Claim sends the requests of one token for one name, and tracks the locks
+// and tickets that they have created or may still create. An acquisition passes
+// its claim on to the Lock. A Claim is safe for concurrent use.
 //
 // Acquire, Extend and Release each make one attempt, bounded by ctx and a
 // timeout. A failed attempt may still take effect; see
 // [transport.MaybeExecuted].
 type Claim interface {
-	// About returns what the claim asks for.
+	// About returns the claim's Spec.
 	About() *protocol.Spec
 
-	Acquire(ctx context.Context, t AcquireAttempt) (protocol.AcquireReply, error)
-	Extend(ctx context.Context, t ExtendAttempt) (protocol.ExtendReply, error)
-	Release(ctx context.Context, t ReleaseAttempt) (protocol.ReleaseReply, error)
+	Acquire(ctx context.Context, a AcquireAttempt) (protocol.AcquireReply, error)
+	Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error)
+	Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error)
 
 	// Granted records that the lock was acquired at the given server time in
 	// microseconds, or 0 if unknown. Late requests are harmless until the release.
 	Granted(server int64)
 	// Adopt records that the lock was acquired elsewhere.
 	Adopt()
-	// Offer records that a request carries the claim's ticket for inbox.
+	// Offer records that a request is about to carry the claim's ticket, whose
+	// grant would be pushed to inbox.
 	Offer(inbox string)
 	// MayGet records an unanswered call that may give the lock to the claim.
 	MayGet(c *transport.Call)
@@ -86,7 +87,7 @@ type AcquireAttempt struct {
 type ReleaseStarter interface {
 	// StartRelease is like Release, but returns at once and passes the outcome
 	// to done, which must not block. Only the client's timeouts apply.
-	StartRelease(ctx context.Context, t ReleaseAttempt, done func(protocol.ReleaseReply, error))
+	StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error))
 }
 
 // An ExtendAttempt describes one request to set the lease.

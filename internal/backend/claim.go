@@ -27,22 +27,22 @@ type singleClaim struct {
 	inbox    string           // named by the last ticket; empty if none can be queued
 	earlier  []string         // named by earlier tickets, which may be queued too
 	kept     protocol.MinHold // of the release
-	leased   time.Duration    // the TTL at release; Spec.TTL identifies the ticket
+	leased   time.Duration    // the TTL at release; Spec.TTL is part of the ticket and cannot change
 	// ended is the context for cleanup. It is set once the claim is released or
 	// undone, after which anything that it gets is given back.
 	ended context.Context
 }
 
-func (c *singleClaim) Acquire(ctx context.Context, t AcquireAttempt) (r protocol.AcquireReply, err error) {
-	if t.Ticket != "" {
-		c.Offer(t.Inbox)
+func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol.AcquireReply, err error) {
+	if a.Ticket != "" {
+		c.Offer(a.Inbox)
 	}
 	args := protocol.AcquireArgs{
 		Token: c.Token, Value: c.Value(), TTL: c.TTL, Limit: c.Limit,
-		Registration: t.Registration,
+		Registration: a.Registration,
 	}
 	request := args.Request(c.s.cfg, c.s.replyTimeout(c.TTL), &c.Keys)
-	request.Unbatched = t.Unbatched
+	request.Unbatched = a.Unbatched
 	var call *transport.Call
 	defer func() {
 		if call == nil { // a client hook panicked
@@ -52,7 +52,7 @@ func (c *singleClaim) Acquire(ctx context.Context, t AcquireAttempt) (r protocol
 		}
 	}()
 	var reply string
-	call, reply, err = c.s.conn.SendUnless(ctx, request, t.Wake, t.Enough)
+	call, reply, err = c.s.conn.SendUnless(ctx, request, a.Wake, a.Enough)
 	if errors.Is(err, transport.ErrAbandoned) {
 		c.MayGet(call)
 		return protocol.AcquireReply{Overtaken: true}, nil
@@ -124,7 +124,7 @@ func (c *singleClaim) Granted(server int64) {
 	defer c.mu.Unlock()
 	c.held = true
 	if len(c.Calls) > 0 {
-		c.Before, c.Known = server, time.Now()
+		c.GrantTime, c.GrantArrival = server, time.Now()
 		c.Update()
 	}
 	if c.Settled() { // no ticket can be queued any longer
@@ -138,31 +138,31 @@ func (c *singleClaim) Adopt() {
 	c.held = true
 }
 
-func (c *singleClaim) Extend(ctx context.Context, t ExtendAttempt) (r protocol.ExtendReply, err error) {
-	limit := c.s.replyTimeout(t.TTL)
-	if t.Limit > 0 {
-		limit = min(limit, t.Limit)
+func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.ExtendReply, err error) {
+	limit := c.s.replyTimeout(a.TTL)
+	if a.Limit > 0 {
+		limit = min(limit, a.Limit)
 	}
-	args := protocol.ExtendArgs{Token: c.Token, TTL: t.TTL, Grow: t.Grow, Adopt: t.Adopt, From: t.From}
+	args := protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From}
 	request := args.Request(c.s.cfg, limit, &c.Keys)
-	request.Unbatched = t.Unbatched
+	request.Unbatched = a.Unbatched
 	call, reply, err := c.s.conn.Send(ctx, request)
 	if err == nil {
 		r, err = protocol.ParseExtend(reply)
 	}
-	if t.From != "" && transport.MaybeExecuted(err) {
+	if a.From != "" && transport.MaybeExecuted(err) {
 		c.MayGet(call)
 	}
-	if t.Adopt && r.Held {
+	if a.Adopt && r.Held {
 		c.Metadata, c.Keys.Shared = r.Metadata, r.Shared // no Lock reads them yet
 	}
 	r.Sent = call.Sent
 	return r, err
 }
 
-// cleanUpOrDefer calls cleanUp, or after a release returns the calls to wait
-// for first. Those usually ran before the grant and need no cleanup. c.mu must
-// be held.
+// cleanUpOrDefer calls cleanUp, unless the lock was released with calls still in
+// flight. It then returns those calls for cleanUpAfter, since their replies
+// usually show that no cleanup is needed. c.mu must be held.
 func (c *singleClaim) cleanUpOrDefer() (inFlight []*transport.Call) {
 	if c.freed && c.InFlight() {
 		return slices.Clone(c.Calls)
@@ -210,15 +210,15 @@ func (c *singleClaim) cleanUp() {
 		return
 	}
 	c.addTask(c.inbox, c.State)
-	c.State = cleanup.State{Before: c.Before, Known: c.Known}
+	c.State = cleanup.State{GrantTime: c.GrantTime, GrantArrival: c.GrantArrival}
 }
 
-func (c *singleClaim) addTask(inbox string, t cleanup.State) {
-	u := &cleanup.Task{Ctx: c.ended, Keys: c.Keys, Token: c.Token, TTL: max(c.TTL, c.leased), Kept: c.kept, State: t}
+func (c *singleClaim) addTask(inbox string, state cleanup.State) {
+	task := &cleanup.Task{Ctx: c.ended, Keys: c.Keys, Token: c.Token, TTL: max(c.TTL, c.leased), Kept: c.kept, State: state}
 	if inbox != "" {
-		u.Ticket = c.TicketFor(inbox)
+		task.Ticket = c.TicketFor(inbox)
 	}
-	c.s.cleaner.Add(u)
+	c.s.cleaner.Add(task)
 }
 
 // whenAllDone calls f as soon as all calls are done.

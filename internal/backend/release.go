@@ -7,26 +7,26 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-func (c *singleClaim) Release(ctx context.Context, t ReleaseAttempt) (protocol.ReleaseReply, error) {
-	request := c.beginRelease(t)
+func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error) {
+	request := c.beginRelease(a)
 	var call *transport.Call
 	defer func() {
-		if call == nil && t.Next.To != nil { // a client hook panicked
-			t.Next.To.MayGet(interrupted(request))
+		if call == nil && a.Next.To != nil { // a client hook panicked
+			a.Next.To.MayGet(interrupted(request))
 		}
 	}()
 	call, reply, err := c.s.conn.Send(ctx, request)
-	return c.endRelease(ctx, t.Next.To, call, reply, err)
+	return c.endRelease(ctx, a.Next.To, call, reply, err)
 }
 
-func (c *singleClaim) StartRelease(ctx context.Context, t ReleaseAttempt, done func(protocol.ReleaseReply, error)) {
-	c.startRelease(ctx, c.beginRelease(t), t.Next.To, done)
+func (c *singleClaim) StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error)) {
+	c.startRelease(ctx, c.beginRelease(a), a.Next.To, done)
 }
 
 func (c *singleClaim) startRelease(ctx context.Context, request transport.Request, successor Claim, done func(protocol.ReleaseReply, error)) {
 	call := c.s.conn.Start(ctx, request)
 	call.WhenDone(func() {
-		if fallback, ok := call.Request.WhileMoving(call.Err); ok {
+		if fallback, ok := call.Request.FallbackFor(call.Err); ok {
 			c.startRelease(ctx, fallback, successor, done)
 			return
 		}
@@ -36,22 +36,22 @@ func (c *singleClaim) startRelease(ctx context.Context, request transport.Reques
 }
 
 // beginRelease records an attempt to release and returns its request.
-func (c *singleClaim) beginRelease(t ReleaseAttempt) transport.Request {
+func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
 	c.mu.Lock()
-	c.kept, c.leased = t.Kept, t.TTL
+	c.kept, c.leased = a.Kept, a.TTL
 	// The release frees whatever earlier requests have left, except a ticket.
 	c.Update()
 	c.MayExist = c.MayExist && c.inbox != ""
 	c.mu.Unlock()
 
-	args := protocol.ReleaseArgs{Token: c.Token, Next: t.Next.Ticket, Kept: t.Kept}
-	if t.Next.To != nil {
-		t.Next.To.Offer(t.Next.Inbox)
-		args.TTL = t.Next.TTL
-		args.Enqueue = t.Next.Inbox != protocol.NoInbox
+	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
+	if a.Next.To != nil {
+		a.Next.To.Offer(a.Next.Inbox)
+		args.TTL = a.Next.TTL
+		args.Enqueue = a.Next.Inbox != protocol.NoInbox
 	}
-	request := args.Request(c.s.cfg, c.s.replyTimeout(t.TTL), &c.Keys)
-	request.Unbatched, request.WriteHook = t.Unbatched, t.WriteHook
+	request := args.Request(c.s.cfg, c.s.replyTimeout(a.TTL), &c.Keys)
+	request.Unbatched, request.WriteHook = a.Unbatched, a.WriteHook
 	return request
 }
 

@@ -82,8 +82,8 @@ const (
 	maxReplyTimeout = 5 * time.Second // go-redis's default read timeout
 )
 
-// replyTimeout returns how long a request waits for its reply, which is worthless
-// after the TTL. It allows for the WAIT of its own batch and of the one before.
+// replyTimeout returns how long a request waits for its reply: the TTL, within
+// bounds, plus time for the WAIT of its own batch and of the one before.
 func (s *Single) replyTimeout(ttl time.Duration) time.Duration {
 	return min(max(ttl, minReplyTimeout), maxReplyTimeout) + 2*s.replicaTimeout
 }

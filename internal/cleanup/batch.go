@@ -9,7 +9,7 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// A batch is the attempts that share one round trip.
+// A batch holds the attempts that share one round trip.
 type batch struct {
 	attempts  []*attempt
 	began     time.Time

@@ -45,7 +45,7 @@ type Cleaner struct {
 
 	mu      sync.Mutex
 	byToken map[string]*Task
-	servers map[string]*worker // by address, as returned by NodeFor
+	workers map[string]*worker // by address, as returned by NodeFor
 }
 
 // Hooks receive the results of cleanup. Each may be nil.
@@ -80,7 +80,7 @@ func (c *Cleaner) Add(t *Task) {
 
 // register schedules t. It returns the task that now covers the token, and t's
 // calls in flight.
-func (c *Cleaner) register(t *Task) (entered *Task, calls []*transport.Call) {
+func (c *Cleaner) register(t *Task) (task *Task, calls []*transport.Call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
@@ -123,7 +123,7 @@ func (c *Cleaner) callEnded(t *Task) {
 	}
 	t.invalidate()
 	c.setPending(t, true)
-	t.since, t.pause = time.Time{}, minPause
+	t.windowStart, t.pause = time.Time{}, minPause
 	now := time.Now()
 	c.schedule(t, now).advance(now)
 }
@@ -144,17 +144,17 @@ func (c *Cleaner) Pushed(token string) {
 	c.schedule(t, now).advance(now)
 }
 
-// schedule queues t, for due at the latest, on the worker of the server that
-// currently owns its key. It returns that worker.
+// schedule queues t to run no later than due, and returns the worker of the
+// server that currently owns its key.
 func (c *Cleaner) schedule(t *Task, due time.Time) *worker {
 	server, _ := c.conn.NodeFor(t.Keys.Lock)
-	w := c.servers[server]
+	w := c.workers[server]
 	if w == nil {
-		if c.servers == nil {
-			c.servers = make(map[string]*worker)
+		if c.workers == nil {
+			c.workers = make(map[string]*worker)
 		}
 		w = &worker{cleaner: c, server: server}
-		c.servers[server] = w
+		c.workers[server] = w
 	}
 	if t.next.Heap() != &w.queue || due.Before(t.next.Due()) {
 		w.queue.Schedule(&t.next, due)
@@ -192,9 +192,9 @@ func (c *Cleaner) retire(t *Task) {
 	}
 }
 
-// Len returns the number of pending tasks and of servers with a worker.
+// Len returns the number of unfinished tasks and of servers with a worker.
 func (c *Cleaner) Len() (tasks, servers int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.byToken), len(c.servers)
+	return len(c.byToken), len(c.workers)
 }

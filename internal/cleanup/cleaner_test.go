@@ -16,10 +16,11 @@ import (
 )
 
 func newTestCleaner(r *fakeredis.Redis) *Cleaner {
-	return &Cleaner{conn: transport.NewConn(transport.NewEngine(r.Client, transport.Config{})), cfg: &protocol.Config{Scripts: fakeredis.Scripts, Prefix: "lock:", FenceRetention: time.Hour, QueueLifetime: 10 * time.Minute}}
+	cfg := &protocol.Config{Scripts: fakeredis.Scripts, Prefix: "lock:", FenceRetention: time.Hour, QueueLifetime: 10 * time.Minute}
+	return New(transport.NewConn(transport.NewEngine(r.Client, transport.Config{})), cfg, Hooks{})
 }
 
-func (c *Cleaner) requireNone(t *testing.T) {
+func (c *Cleaner) requireIdle(t *testing.T) {
 	t.Helper()
 	tasks, servers := c.Len()
 	require.Zero(t, tasks)
@@ -45,9 +46,9 @@ func TestAttemptsAreBatched(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, maxActiveBatches, fakeredis.CleanupGoroutines())
 		time.Sleep(3 * time.Second) // unbatched, this would take over 200 s
-		require.Zero(t, len(r.LockKeys()))
+		require.Empty(t, r.LockKeys())
 		synctest.Wait()
-		c.requireNone(t)
+		c.requireIdle(t)
 	})
 }
 
@@ -64,7 +65,7 @@ func TestTasksOfOneTokenAreMerged(t *testing.T) {
 		require.Equal(t, 1, tasks)
 		time.Sleep(time.Second)
 		require.LessOrEqual(t, r.Requests("release"), 1+maxActiveBatches)
-		c.requireNone(t)
+		c.requireIdle(t)
 	})
 }
 
@@ -78,14 +79,14 @@ func TestMergeKeepsAllState(t *testing.T) {
 	}
 	for _, pair := range [][2]*Task{{full(), {}}, {{}, full()}} {
 		merged := pair[0]
-		merged.since, merged.pause = now, time.Second
+		merged.windowStart, merged.pause = now, time.Second
 		require.True(t, merged.merge(pair[1]))
 		require.Equal(t, inbox, merged.Ticket)
 		require.Equal(t, kept, merged.Kept)
 		require.Equal(t, now, merged.giveUpAt)
 		require.True(t, merged.MayExist && merged.Lost)
 		require.Len(t, merged.Calls, 1)
-		require.Zero(t, merged.since, "the window restarts")
+		require.Zero(t, merged.windowStart, "the window restarts")
 		require.Equal(t, minPause, merged.pause)
 	}
 	require.False(t, full().merge(&Task{Ticket: (&protocol.Spec{}).TicketFor("another")}))
@@ -111,8 +112,8 @@ func TestStaleAttemptDoesNotFinishTask(t *testing.T) {
 				synctest.Wait()
 				arrive()
 				time.Sleep(5 * time.Second)
-				require.Zero(t, len(r.LockKeys()))
-				c.requireNone(t)
+				require.Empty(t, r.LockKeys())
+				c.requireIdle(t)
 			})
 		})
 	}
@@ -129,8 +130,8 @@ func TestMergedTaskWatchesForLateRequests(t *testing.T) {
 		time.Sleep(Window / 2)
 		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
 		time.Sleep(Window)
-		require.Zero(t, len(r.LockKeys()))
-		c.requireNone(t)
+		require.Empty(t, r.LockKeys())
+		c.requireIdle(t)
 	})
 }
 
@@ -145,7 +146,7 @@ func (w *movingCluster) NodeFor(string) (string, transport.Subscriber) {
 }
 
 func TestTaskFollowsSlotMigration(t *testing.T) {
-	for name, meanwhile := range map[string]time.Duration{"replied": 0, "without a reply": 2 * AttemptTimeout} {
+	for name, replyDelay := range map[string]time.Duration{"replied": 0, "without a reply": 2 * AttemptTimeout} {
 		t.Run(name, func(t *testing.T) {
 			fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
 				c := newTestCleaner(r)
@@ -157,18 +158,18 @@ func TestTaskFollowsSlotMigration(t *testing.T) {
 				c.Add(task)
 				synctest.Wait() // the first attempt finds nothing
 				cluster.node.Add(1)
-				time.Sleep(meanwhile)
+				time.Sleep(replyDelay)
 				require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
-				if meanwhile == 0 {
+				if replyDelay == 0 {
 					arrive()
 				}
 				time.Sleep(Window / 2)
-				require.Zero(t, len(r.LockKeys()))
-				if meanwhile > 0 {
+				require.Empty(t, r.LockKeys())
+				if replyDelay > 0 {
 					arrive()
 				}
 				time.Sleep(Window)
-				c.requireNone(t)
+				c.requireIdle(t)
 			})
 		})
 	}
@@ -185,8 +186,8 @@ func TestDifferentTicketsAreBothWithdrawn(t *testing.T) {
 			c.Add(task)
 		}
 		time.Sleep(time.Second)
-		require.Zero(t, len(r.QueueKeys()))
-		c.requireNone(t)
+		require.Empty(t, r.QueueKeys())
+		c.requireIdle(t)
 	})
 }
 
@@ -196,7 +197,7 @@ func TestTaskStopsOnWrongType(t *testing.T) {
 		r.FailWith(func(string) string { return "WRONGTYPE Operation against a key holding the wrong kind of value" })
 		c.Add(orphan(t, "a"))
 		synctest.Wait()
-		c.requireNone(t)
+		c.requireIdle(t)
 	})
 }
 
@@ -211,7 +212,7 @@ func TestTaskExpiresDuringEndlessOutage(t *testing.T) {
 		tasks, _ := c.Len()
 		require.Equal(t, 1, tasks)
 		time.Sleep(Window + 5*time.Second)
-		c.requireNone(t)
+		c.requireIdle(t)
 	})
 }
 
@@ -230,6 +231,6 @@ func TestAttemptsStaySpacedAfterLongOutage(t *testing.T) {
 		time.Sleep(Window)
 		require.Empty(t, r.LockKeys())
 		require.Less(t, r.Requests("release"), 20)
-		c.requireNone(t)
+		c.requireIdle(t)
 	})
 }

@@ -8,9 +8,9 @@ import (
 )
 
 // Pending counts the unfinished releases and withdrawals of each token, so that
-// callers can wait for them. Work that hands over to other work must call Begin
-// for that before its own End. The zero value is ready to use, and Begin and
-// End do nothing on a nil *Pending.
+// callers can wait for them. Follow-up work must Begin before the work that
+// starts it Ends. The zero value is ready to use, and Begin and End do nothing
+// on a nil *Pending.
 type Pending struct {
 	mu     sync.Mutex // no other mutex is taken while it is held
 	tokens map[string]work

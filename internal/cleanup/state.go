@@ -10,12 +10,12 @@ import (
 
 // State records what a token may have on one server, now or in the future.
 type State struct {
-	MayExist bool              // a lock or ticket may exist
-	Lost     bool              // a request got no reply and may still run at any time
-	Calls    []*transport.Call // requests in flight
-	Before   int64             // server time of the grant in µs; earlier attempts left nothing
-	Known    time.Time         // local time at which that grant arrived
-	Latest   int64             // server time of the latest known grant, in µs
+	MayExist     bool              // a lock or ticket may exist
+	Lost         bool              // a request got no reply and may still run at any time
+	Calls        []*transport.Call // requests in flight
+	GrantTime    int64             // server time of the grant in µs; earlier attempts left nothing
+	GrantArrival time.Time         // local time at which that grant arrived
+	Latest       int64             // server time of the latest known grant, in µs
 }
 
 // Track adds a request that can create a lock or ticket.
@@ -55,8 +55,8 @@ func (s *State) Update() {
 // server's clock was set back and c may have run after the release.
 func (s *State) isOvertaken(c *transport.Call, at int64) bool {
 	const tolerance = time.Millisecond // for clock drift
-	older := time.Duration(s.Before-at) * time.Microsecond
-	return at > 0 && older > 0 && older <= s.Known.Sub(c.Sent)+tolerance
+	older := time.Duration(s.GrantTime-at) * time.Microsecond
+	return at > 0 && older > 0 && older <= s.GrantArrival.Sub(c.Sent)+tolerance
 }
 
 // Settled reports whether no request can still take effect.

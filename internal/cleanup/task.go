@@ -45,12 +45,12 @@ type Task struct {
 	pending bool // see Cleaner.setPending
 	done    bool
 
-	next     deadline.Entry[*Task] // in a worker's queue while an attempt is scheduled
-	attempts int                   // in flight and not abandoned
-	pause    time.Duration         // before the next attempt
-	version  int                   // incremented by invalidate
-	since    time.Time             // start of the Window; zero until an attempt is sent
-	giveUpAt time.Time             // applies if no attempt can be sent
+	next        deadline.Entry[*Task] // in a worker's queue while an attempt is scheduled
+	attempts    int                   // in flight and not abandoned
+	pause       time.Duration         // before the next attempt
+	version     int                   // incremented by invalidate
+	windowStart time.Time             // start of the Window; zero until an attempt is sent
+	giveUpAt    time.Time             // applies if no attempt can be sent
 }
 
 // lifetime returns how long the lock or ticket can survive in Redis.
@@ -67,10 +67,10 @@ func (t *Task) invalidate() { t.version++ }
 // expired reports whether to give up on t. The Window starts only when an
 // attempt is sent, so a task outlasts an outage for as long as its lease does.
 func (t *Task) expired(now time.Time) bool {
-	if t.since.IsZero() {
+	if t.windowStart.IsZero() {
 		return now.After(t.giveUpAt)
 	}
-	return now.Sub(t.since) >= Window
+	return now.Sub(t.windowStart) >= Window
 }
 
 // merge folds another task for the same token into t. It reports false if they
@@ -91,7 +91,7 @@ func (t *Task) merge(other *Task) bool {
 		t.giveUpAt = other.giveUpAt
 	}
 	t.invalidate()
-	t.since, t.pause = time.Time{}, minPause
+	t.windowStart, t.pause = time.Time{}, minPause
 	return true
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// A worker sends the attempts for one server. An attempt leaves at once if few
+// A worker sends the attempts for one server. An attempt is sent at once if few
 // batches are in flight, and otherwise joins the next batch. A worker is
 // guarded by Cleaner.mu and exists only while it has tasks.
 type worker struct {
@@ -18,7 +18,7 @@ type worker struct {
 	queue   deadline.Heap[*Task]
 	batches []*batch
 
-	pause     time.Duration // backoff after a batch without any reply
+	pause     time.Duration // backoff after a batch in which every attempt failed
 	notBefore time.Time     // end of that backoff
 	reviewed  time.Time
 	timer     *time.Timer
@@ -58,8 +58,8 @@ func (w *worker) reclaim(b *batch, now time.Time) {
 }
 
 func (w *worker) hasRoom(now time.Time) bool {
-	fresh, all := w.inFlight(now)
-	return fresh < maxActiveBatches && all < maxBatches && !now.Before(w.notBefore)
+	active, all := w.inFlight(now)
+	return active < maxActiveBatches && all < maxBatches && !now.Before(w.notBefore)
 }
 
 // isStuck reports whether the server appears to be unresponsive.
@@ -68,17 +68,17 @@ func (w *worker) isStuck(now time.Time) bool {
 	return all >= maxBatches || now.Before(w.notBefore)
 }
 
-func (w *worker) inFlight(now time.Time) (fresh, all int) {
+func (w *worker) inFlight(now time.Time) (active, all int) {
 	for _, b := range w.batches {
 		switch age := now.Sub(b.began); {
 		case age < overdueAfter:
-			fresh++
+			active++
 			all++
 		case age < forgetAfter:
 			all++
 		}
 	}
-	return fresh, all
+	return active, all
 }
 
 // reschedule sets the task's next attempt. It reports false if the slot has
@@ -109,7 +109,10 @@ func (w *worker) nextBatch(now time.Time) *batch {
 			continue
 		}
 		task.attempts++
-		b.attempts = append(b.attempts, &attempt{task: task, kept: task.Kept, ticket: task.Ticket, version: task.version, racing: len(task.Calls) > 0, last: task.Settled(), batch: b})
+		b.attempts = append(b.attempts, &attempt{
+			task: task, batch: b, kept: task.Kept, ticket: task.Ticket,
+			version: task.version, racing: len(task.Calls) > 0, last: task.Settled(),
+		})
 		size += task.Ticket.Size()
 	}
 	if len(b.attempts) == 0 {
@@ -165,8 +168,8 @@ func (w *worker) setTimer(now time.Time) {
 	case w.timer != nil:
 		w.timer.Stop()
 	}
-	if w.queue.Len() == 0 && len(w.batches) == 0 && w.cleaner.servers[w.server] == w {
-		delete(w.cleaner.servers, w.server)
+	if w.queue.Len() == 0 && len(w.batches) == 0 && w.cleaner.workers[w.server] == w {
+		delete(w.cleaner.workers, w.server)
 	}
 }
 
@@ -189,8 +192,8 @@ func (w *worker) run(b *batch) {
 
 // send sends the batch's releases.
 //
-// They carry no handoff: by the time one runs, the current local head may have
-// acquired and released the lock. Hooks.Freed makes the head retry instead.
+// They carry no handoff: by the time one runs, the first local waiter may have
+// acquired and released the lock. Hooks.Freed makes that waiter retry instead.
 func (w *worker) send(ctx context.Context, b *batch) {
 	conn := w.cleaner.conn
 	calls := make([]*transport.Call, len(b.attempts))
@@ -198,25 +201,25 @@ func (w *worker) send(ctx context.Context, b *batch) {
 		calls[i] = transport.NewCall(ctx, a.request(w.cleaner.cfg))
 	}
 	for attempts := b.attempts; len(attempts) > 0; {
-		conn.RoundTrip(w.server, slices.Clone(calls)) // it reorders the calls
+		conn.RoundTrip(w.server, slices.Clone(calls)) // RoundTrip may modify the slice
 		var again []*attempt
 		var fallbacks []*transport.Call
 		for i, a := range attempts {
-			reason := a.err
+			previous := a.err
 			a.record(calls[i])
-			// While the slot moves the lock can be freed, but the ticket may stay.
-			if a.err == nil && a.ticket != nil && transport.HasState(reason, "TRYAGAIN") {
-				a.err = reason
+			// A fallback frees the lock but may leave the ticket, so keep retrying.
+			if a.err == nil && a.ticket != nil && transport.HasState(previous, "TRYAGAIN") {
+				a.err = previous
 			}
-			if instead, ok := calls[i].Request.WhileMoving(calls[i].Err); ok {
-				again, fallbacks = append(again, a), append(fallbacks, transport.NewCall(ctx, instead))
+			if fallback, ok := calls[i].Request.FallbackFor(calls[i].Err); ok {
+				again, fallbacks = append(again, a), append(fallbacks, transport.NewCall(ctx, fallback))
 			}
 		}
 		attempts, calls = again, fallbacks
 	}
 }
 
-// complete records the results of a batch and calls the hooks.
+// complete settles a batch and calls the hooks.
 func (w *worker) complete(b *batch) {
 	for _, a := range b.attempts {
 		if a.found && w.cleaner.hooks.Undone != nil {
@@ -237,13 +240,13 @@ func (w *worker) settle(b *batch) (freed []string) {
 	defer w.cleaner.mu.Unlock()
 	now := time.Now()
 	w.batches = slices.DeleteFunc(w.batches, func(other *batch) bool { return other == b })
-	replied := false
+	succeeded := false
 	for _, a := range b.attempts {
 		task := a.task
 		if !b.abandoned {
 			task.attempts--
 		}
-		replied = replied || a.err == nil
+		succeeded = succeeded || a.err == nil
 		if a.found || a.err == nil && task.failed {
 			freed = append(freed, task.Keys.Lock)
 		}
@@ -251,7 +254,7 @@ func (w *worker) settle(b *batch) (freed []string) {
 			w.conclude(a, now)
 		}
 	}
-	w.backOff(replied, now)
+	w.backOff(succeeded, now)
 	w.advance(now)
 	return freed
 }
@@ -260,8 +263,8 @@ func (w *worker) settle(b *batch) (freed []string) {
 func (w *worker) conclude(a *attempt, now time.Time) {
 	task, cleaner, current := a.task, w.cleaner, a.version == a.task.version
 	at, sent := a.sentAt()
-	if sent && task.since.IsZero() && current {
-		task.since = at
+	if sent && task.windowStart.IsZero() && current {
+		task.windowStart = at
 	}
 	switch {
 	case a.err == nil && current && a.last:
@@ -295,16 +298,16 @@ func (w *worker) retry(task *Task, now time.Time, failed bool) {
 			pause = min(pause, maxPause)
 		}
 		due := now.Add(pause)
-		if last := task.since.Add(Window); !task.since.IsZero() && due.After(last) {
+		if last := task.windowStart.Add(Window); !task.windowStart.IsZero() && due.After(last) {
 			due = last
 		}
 		w.reschedule(task, due, now)
 	}
 }
 
-// backOff updates the pause between batches. Any reply resets it.
-func (w *worker) backOff(replied bool, now time.Time) {
-	if replied {
+// backOff updates the pause between batches. Any success resets it.
+func (w *worker) backOff(succeeded bool, now time.Time) {
+	if succeeded {
 		w.pause, w.notBefore = 0, time.Time{}
 		return
 	}

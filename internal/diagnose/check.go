@@ -184,6 +184,6 @@ func send[T any](ctx context.Context, c *check, r transport.Request, parse func(
 	return parse(reply)
 }
 
-// isRefusal reports whether the server rejected a command, as opposed to the
-// connection or all commands for now.
+// isRefusal reports whether the server rejected this particular command, as
+// opposed to being unavailable or rejecting the connection.
 func isRefusal(err error) bool { return transport.IsServerReply(err) && !transport.IsOutage(err) }

@@ -57,8 +57,7 @@ func parseProbe(reply string) (probe, error) {
 	return p, nil
 }
 
-// missing returns an error that names those of commands that were refused, or
-// nil.
+// missing returns an error if any of the space-separated commands was refused.
 func (p probe) missing(commands string) error {
 	var names []string
 	var first error

@@ -14,7 +14,7 @@ const (
 	// maxSamples, which bounds its memory to about 1 MB.
 	sampleRate = 16
 	maxSamples = warnBytes / recordBytes / sampleRate
-	minSamples = 512 // fewer are no basis for a projection
+	minSamples = 512 // needed for a projection
 
 	// A rate must last for several periods, so that a burst does not count.
 	maxPeriod        = 20 * time.Second
@@ -86,8 +86,8 @@ func (m *FenceMeter) Acquired(key string) {
 	}
 }
 
-// endPeriod drops expired samples. It returns how many samples a whole
-// retention would bring, or 0 if there is no sign of too many.
+// endPeriod drops expired samples. If new names keep arriving too fast, it
+// returns the projected number of samples over the retention, and otherwise 0.
 func (m *FenceMeter) endPeriod(now time.Duration) float64 {
 	projected := float64(m.added) * float64(m.retention) / float64(now-m.start)
 	m.start, m.added = now, 0

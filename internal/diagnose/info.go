@@ -55,7 +55,7 @@ func (c *check) checkSettings(ctx context.Context) error {
 }
 
 // ExplainLoss warns if a server evicts keys, which would explain why a lock
-// vanished within its lease. Only the first call looks, in the background.
+// vanished within its lease. Only the first call checks, in the background.
 func (d *Deployment) ExplainLoss(log Log) {
 	if !log.Silent() {
 		d.lookup.Do(func() { go d.warnOfEviction(context.Background(), log) })

@@ -38,7 +38,7 @@ type item[T any] struct {
 }
 
 // Add queues value, or drops it if that would leave fewer than reserve free
-// places. It does not block.
+// slots. It does not block.
 func (q *Queue[T]) Add(value T, reserve int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -105,8 +105,8 @@ func (q *Queue[T]) Drained() <-chan struct{} {
 	return item.handled
 }
 
-// Wait waits briefly for the items queued so far to be handled. Calls use it
-// before they return, since the program may then exit.
+// Wait waits briefly for the items queued so far to be handled. Locker methods
+// call it before they return, since the program may then exit.
 func (q *Queue[T]) Wait(ctx context.Context) {
 	if handled := q.Drained(); handled != nil {
 		w := deadline.Budget{Cancel: ctx.Done(), Grace: waitGrace, Limit: waitLimit}

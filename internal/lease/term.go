@@ -241,8 +241,8 @@ func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 }
 
 // Confirmed returns the send time of the request that last set the lease, how
-// long that lease is valid regardless of later changes to the floor, and the
-// error of the last renewal, if any.
+// long from then the lease is valid (ignoring later changes to the floor), and
+// the error of the last renewal, if any.
 func (t *Term) Confirmed() (sent time.Time, trusted time.Duration, renewErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

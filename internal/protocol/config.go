@@ -14,7 +14,7 @@ type Config struct {
 	QueueLifetime  time.Duration
 
 	// TurnGrace is how long a node of a quorum waits for a waiter that it has
-	// called. It is zero for a single Redis.
+	// woken. It is zero for a single Redis.
 	TurnGrace time.Duration
 }
 

@@ -10,9 +10,9 @@ const (
 	fenceSuffix = ":fence"
 	queueSuffix = ":queue"
 
-	// reserved ends every other key. It spells the queue of a name that ends in
-	// ":fence", which every release rejects where it could collide, so such keys
-	// take no name away from existing programs.
+	// reserved ends all other keys. Such a key looks like the queue of a name that
+	// ends in ":fence". Every version of the library rejects those names where
+	// they could collide, so adding a key invalidates no existing name.
 	reserved = fenceSuffix + queueSuffix
 )
 

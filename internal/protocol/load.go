@@ -13,9 +13,9 @@ type Scripts map[string]*transport.Script
 
 // Load reads lua/*.lua and lua/quorum/*.lua from fsys.
 //
-// Redis 6 has no libraries, so Load replaces the first "-- include: x" line of a
-// script with lua/lib/x.lua or lua/x.lua. It panics if a file is missing, since
-// the files are part of the program.
+// Redis 6 has no libraries, so Load replaces each "-- include: x" line with
+// lua/lib/x.lua or lua/x.lua, including a file at most once per script. It panics
+// if a file is missing, since the files are part of the program.
 func Load(fsys fs.FS) Scripts {
 	files, _ := fs.Glob(fsys, "lua/*.lua") // the pattern is valid
 	quorum, _ := fs.Glob(fsys, "lua/quorum/*.lua")

@@ -86,7 +86,7 @@ func ParseVote(reply string) (v Vote, err error) {
 
 // Turn holds the arguments that a release has on a quorum. See vacate.lua.
 type Turn struct {
-	More  bool // a waiter in this process is about to come
+	More  bool // a waiter in this process is about to make an attempt
 	Pause bool // leave the lock to polling clients for a moment
 }
 

@@ -11,7 +11,7 @@ type Spec struct {
 	Limit    int // the most holders of a shared lock; 0 means no limit
 }
 
-// About returns s, so that a claim can embed its Spec.
+// About returns s, so that an interface can expose an embedded Spec.
 func (s *Spec) About() *Spec { return s }
 
 // Value returns what the lock key holds for the token, as a script argument.

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// pollingAfter is the number of attempts that a waiter gives its
-	// subscriptions. After that it takes a free lock regardless of the queue,
-	// where it would never get a turn.
+	// pollingAfter is how many attempts in a row may fail to queue a ticket,
+	// for example for lack of a subscription. The waiter then takes a free lock
+	// regardless of the queue, where it would never get a turn.
 	pollingAfter = 5
 	// maxTies is how many ties in a row count as contention, not as an outage.
 	// With a node down, an attempt that races with a release often ties. So does
 	// one that loses a vote to its own late handback.
 	maxTies = 3
-	// spreadDelay is how long a holder leaves its rivals to vacate the other
+	// spreadDelay is how long a holder gives its rivals to vacate the other
 	// nodes. Shorter critical sections are not worth the request.
 	spreadDelay = 10 * time.Millisecond
 )
@@ -42,14 +42,14 @@ func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protoc
 
 // cutoff returns when an attempt stops waiting for votes, or zero.
 func (c *claim) cutoff(ctx context.Context, a backend.AcquireAttempt) time.Time {
-	if a.Wake != nil { // a waiter that runs out of time has not met an outage
+	if a.Wake != nil { // a cutoff would report a waiter's deadline as an outage
 		return time.Time{}
 	}
 	return earliest(cutoffFor(ctx), c.tryUntil)
 }
 
 // try makes one attempt of a TryAcquire. Callers that split the votes hold a
-// runoff, so that one of them wins. Those without a vote leave it to the others.
+// runoff, so that one of them wins. A caller that got no vote drops out.
 func (op *operation) try() (r protocol.AcquireReply, err error) {
 	if op.tries++; op.tries == 1 {
 		op.mu.Lock()
@@ -70,8 +70,8 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	return r, err
 }
 
-// takeTurn makes one attempt of a waiter. A refusal that queued the ticket
-// reports its place as the server time, which is where the caller expects it.
+// takeTurn makes one attempt of a waiter. If the ticket was queued, the reply's
+// Server field holds its place, because on one Redis a place is a server time.
 func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply, error) {
 	if reg.Ticket != "" {
 		op.mu.Lock()

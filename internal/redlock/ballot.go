@@ -17,7 +17,7 @@ type ballot struct {
 	number int // within the claim
 	sent   time.Time
 	fences map[*node]int64 // votes that have not been handed back
-	rank   int             // the lowest of the nodes that voted in favor
+	rank   int             // the lowest rank of the nodes that voted in favor
 	from   string          // the token that the votes were taken from, or empty
 }
 
@@ -92,8 +92,8 @@ func (op *operation) handBack(b *ballot) *round {
 	}, same(args.Request(&op.quorum.cfg, op.limit, &op.Keys)))
 }
 
-// awaitHandBacks waits for rounds, which may be nil, so that a failed call is
-// not in the way of the next. The wait is short, since a late one is harmless.
+// awaitHandBacks waits for rounds, which may be nil, so that a failed call does
+// not block the next. The wait is short, since a late handback is harmless.
 func (op *operation) awaitHandBacks(rounds ...*round) {
 	limit := op.limit / 2
 	if slices.ContainsFunc(op.rounds, func(r *round) bool { return r.timedOut }) {
@@ -130,8 +130,8 @@ func (op *operation) mayRunOff(runoffs int) bool {
 }
 
 // awaitRunoff pauses before a split vote is repeated, and reports false if time
-// runs out. Contenders have won different nodes, so the rank of those spaces
-// them out. A ballot and its handback together take two round trips.
+// runs out. Contenders have won different nodes, so pausing by node rank
+// staggers them. A ballot and its handback together take two round trips.
 func (op *operation) awaitRunoff(b *ballot, runoffs int) bool {
 	roundTrip := min(max(time.Since(b.sent)/2, 250*time.Microsecond), op.limit)
 	if b.timedOut { // the elapsed time says nothing about the healthy nodes

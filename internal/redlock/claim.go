@@ -32,7 +32,7 @@ type claim struct {
 	fence    int64            // recorded by a majority; 0 if unknown
 	ticket   *protocol.Ticket // may be queued; nil if none was sent
 	place    int64            // of the ticket; 0 until it is queued
-	pauseDue time.Time        // from when a release should pause; zero for never
+	pauseDue time.Time        // a later release sets Turn.Pause; zero for never
 	kept     protocol.MinHold // of the release
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // end of the budget for all attempts of a TryAcquire
@@ -69,8 +69,8 @@ func (c *claim) Adopt() {
 	}
 }
 
-// Abandon stops the claim from taking more nodes. A node that a request in
-// flight takes after another process has released the lock is left to its lease.
+// Abandon stops the claim from taking more nodes. If a request in flight takes
+// a node after another process has released the lock, that key is left to expire.
 func (c *claim) Abandon() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,6 +4,10 @@
 // while it holds a majority of the nodes. To that it adds fencing tokens and an
 // order among waiters.
 //
+// Each call on a claim is an operation, which consists of rounds. A round sends
+// one request to several nodes and counts the replies as votes. A ballot is a
+// round that takes or keeps nodes: an election for Acquire, a renewal for Extend.
+//
 // # Fences
 //
 // Fences use the two phases of an ABD register (Attiya, Bar-Noy and Dolev,
@@ -32,9 +36,9 @@
 // place after its last, and the waiter registers the greatest proposal on all
 // of them. The nodes thus agree on the order without comparing clocks.
 //
-// A release frees each node and calls the first waiter, which then collects its
+// A release frees each node and wakes the first waiter, which then collects its
 // votes like any other caller, while the nodes refuse later ones. A handoff
 // takes three round trips. The order only withholds votes: if nodes disagree or
-// a call is lost, waiters lose time, and exclusion is unaffected. See
+// a wakeup is lost, waiters lose time, and exclusion is unaffected. See
 // lua/lib/turns.lua.
 package redlock

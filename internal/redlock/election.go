@@ -48,7 +48,8 @@ func (e *election) refused(match func(protocol.Vote) bool) (n int) {
 }
 
 // contested reports whether the election may have failed only because callers
-// split the votes among them. A vote older than maxAge is not coming back.
+// split the votes among them. A rival is not expected to hand back a vote that
+// is older than maxAge.
 func (e *election) contested(maxAge time.Duration) bool {
 	majority, open := e.quorum.majority(), e.yes+e.pending
 	for _, v := range e.refusals {

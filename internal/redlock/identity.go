@@ -28,8 +28,8 @@ func (r *runIDs) register(id string, n *node) error {
 	return nil
 }
 
-// A sameServerError reports that two nodes are one server. It is a redis.Error,
-// because waiting does not fix it.
+// A sameServerError reports that two nodes are one server. It is a redis.Error
+// so that it is not classified as transient.
 type sameServerError struct{ first *node }
 
 func (e *sameServerError) Error() string {
@@ -65,8 +65,8 @@ func (q *Quorum) identify() error {
 	return nil
 }
 
-// identify checks in the background that n is a server of its own, and passes
-// the result to done.
+// identify checks in the background that no other node has n's run ID, and
+// passes the result to done.
 func (n *node) identify(ctx context.Context, limit time.Duration, done func(error)) {
 	go transport.Recover(func() {
 		id, err := n.runID(transport.ClientContext(ctx, limit))

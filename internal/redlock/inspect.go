@@ -98,8 +98,8 @@ func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal boo
 	return reply, err
 }
 
-// retry repeats attempt after transient errors. Its argument ends when it
-// should stop waiting for votes.
+// retry repeats attempt after transient errors. The wait context ends when the
+// attempt should stop waiting for votes.
 func retry(ctx context.Context, attempt func(wait context.Context) error) error {
 	return transport.WithContextError(ctx, transport.Retry(ctx, func(bool) (bool, error) {
 		wait, stop := withCutoff(ctx, cutoffFor(ctx))

@@ -56,7 +56,7 @@ func withCutoff(ctx context.Context, cutoff time.Time) (context.Context, context
 	return context.WithDeadline(ctx, cutoff)
 }
 
-// end leaves the slower nodes to the background.
+// end runs op.after and collects the remaining votes, both in the background.
 func (op *operation) end() {
 	op.stop()
 	op.quorum.active.Add(-1)

@@ -19,7 +19,7 @@ const (
 )
 
 // MaxPause is the longest that a waiter should go without an attempt. Only an
-// attempt reveals that the waiter ahead has ignored its call.
+// attempt reveals that the waiter ahead has missed its turn.
 const MaxPause = transport.MaxBackoff
 
 // A Server is a member of a quorum.

@@ -20,18 +20,18 @@ import (
 type fakeServer struct {
 	transport.Engine // nil, so other methods panic
 	id               string
-	takes            time.Duration
+	delay            time.Duration
 	reply            string
 	err              error
-	asked            atomic.Int32
+	requests         atomic.Int32
 }
 
 func (f *fakeServer) Start(ctx context.Context, r transport.Request) *transport.Call {
-	f.asked.Add(1)
+	f.requests.Add(1)
 	c := transport.NewCall(ctx, r)
 	c.WillFinish()
 	go func() {
-		if transport.Sleep(ctx, f.takes) {
+		if transport.Sleep(ctx, f.delay) {
 			c.Finish(f.reply, f.err)
 		} else {
 			c.Finish("", ctx.Err())
@@ -55,8 +55,8 @@ func newQuorum(servers ...*fakeServer) (*Quorum, error) {
 	return New(all, &protocol.Config{}, 0, cleanup.Hooks{}, nil)
 }
 
-// ask starts a round in which the reply "yes" is a vote in favor.
-func ask(t *testing.T, q *Quorum, timeout time.Duration) *round {
+// startRound starts a round in which the reply "yes" is a vote in favor.
+func startRound(t *testing.T, q *Quorum, timeout time.Duration) *round {
 	judge := func(_ *node, reply string) (bool, error) { return reply == "yes", nil }
 	return q.send(t.Context(), q.nodes, judge, same(transport.NewScript("return 1\n").Request(timeout, []any{"key"})))
 }
@@ -64,27 +64,27 @@ func ask(t *testing.T, q *Quorum, timeout time.Duration) *round {
 func TestRoundIsDecidedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fast := func(reply string) *fakeServer {
-			return &fakeServer{id: reply + "1", takes: time.Millisecond, reply: reply}
+			return &fakeServer{id: reply + "1", delay: time.Millisecond, reply: reply}
 		}
-		slow := &fakeServer{id: "slow", takes: 400 * time.Millisecond, reply: "yes"}
+		slow := &fakeServer{id: "slow", delay: 400 * time.Millisecond, reply: "yes"}
 		down := &fakeServer{id: "down", err: errors.New("broken pipe")}
 		for name, c := range map[string]struct {
 			servers   []*fakeServer
 			won, lost bool
-			takes     time.Duration
+			delay     time.Duration
 		}{
 			"majority in favor":   {[]*fakeServer{fast("yes"), {id: "2", reply: "yes"}, slow}, true, false, time.Millisecond},
 			"majority against":    {[]*fakeServer{fast("no"), {id: "2", reply: "no"}, slow}, false, true, time.Millisecond},
-			"last vote decides":   {[]*fakeServer{fast("no"), {id: "2", reply: "yes"}, slow}, true, false, slow.takes},
+			"last vote decides":   {[]*fakeServer{fast("no"), {id: "2", reply: "yes"}, slow}, true, false, slow.delay},
 			"majority fails":      {[]*fakeServer{down, {id: "2", err: errors.New("reset")}, slow}, false, false, 0},
-			"cause is still open": {[]*fakeServer{down, fast("no"), slow}, false, false, slow.takes},
+			"cause is still open": {[]*fakeServer{down, fast("no"), slow}, false, false, slow.delay},
 		} {
 			q, err := newQuorum(c.servers...)
 			require.NoError(t, err, name)
 			began := time.Now()
-			r := ask(t, q, time.Second)
+			r := startRound(t, q, time.Second)
 			r.count(t.Context(), r.decided)
-			require.Equal(t, c.takes, time.Since(began), name)
+			require.Equal(t, c.delay, time.Since(began), name)
 			require.Equal(t, c.won, r.won(), name)
 			require.Equal(t, c.lost, r.lost(), name)
 			time.Sleep(time.Second)
@@ -97,10 +97,10 @@ func TestRoundFailureNamesNodes(t *testing.T) {
 		q, err := newQuorum(
 			&fakeServer{id: "1", reply: "no"},
 			&fakeServer{id: "2", err: errors.New("broken pipe")},
-			&fakeServer{id: "3", takes: time.Minute, reply: "yes"},
+			&fakeServer{id: "3", delay: time.Minute, reply: "yes"},
 		)
 		require.NoError(t, err)
-		r := ask(t, q, 50*time.Millisecond)
+		r := startRound(t, q, 50*time.Millisecond)
 		r.count(t.Context(), r.decided)
 		err = r.failure()
 		require.ErrorContains(t, err, "no quorum (2 of 3 needed): 0 in favor, 1 against; node 2: broken pipe; node 3: ")
@@ -113,26 +113,26 @@ func TestRoundFailureNamesNodes(t *testing.T) {
 
 func TestSilentNodeIsOnlyProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent := &fakeServer{id: "3", takes: time.Hour}
+		silent := &fakeServer{id: "3", delay: time.Hour}
 		q, err := newQuorum(&fakeServer{id: "1", reply: "yes"}, &fakeServer{id: "2", reply: "yes"}, silent)
 		require.NoError(t, err)
 		for range 100 { // 10 seconds
-			ask(t, q, 50*time.Millisecond)
+			startRound(t, q, 50*time.Millisecond)
 			time.Sleep(100 * time.Millisecond)
 		}
-		require.LessOrEqual(t, silent.asked.Load(), int32(10+9*5), "every request for a second, then one per 200 ms")
-		require.GreaterOrEqual(t, silent.asked.Load(), int32(40))
+		require.LessOrEqual(t, silent.requests.Load(), int32(10+9*5), "every request for a second, then one per 200 ms")
+		require.GreaterOrEqual(t, silent.requests.Load(), int32(40))
 		synctest.Wait()
-		silent.takes, silent.reply = 0, "yes"
+		silent.delay, silent.reply = 0, "yes"
 		time.Sleep(probeInterval)
 		for range 2 {
-			ask(t, q, 50*time.Millisecond)
+			startRound(t, q, 50*time.Millisecond)
 			synctest.Wait()
 		}
-		before := silent.asked.Load()
-		ask(t, q, 50*time.Millisecond)
+		before := silent.requests.Load()
+		startRound(t, q, 50*time.Millisecond)
 		synctest.Wait()
-		require.Equal(t, before+1, silent.asked.Load(), "a reply closes the circuit")
+		require.Equal(t, before+1, silent.requests.Load(), "a reply closes the circuit")
 	})
 }
 

@@ -99,7 +99,6 @@ func TestElectionRecord(t *testing.T) {
 }
 
 func TestSurvey(t *testing.T) {
-	const free = -2
 	holder := func(value string, left, granted int64) protocol.InspectReply {
 		return protocol.InspectReply{Value: value, Left: left, Granted: granted, Fence: granted}
 	}
@@ -125,8 +124,8 @@ func TestSurvey(t *testing.T) {
 		},
 		"one is not enough":              {[]protocol.InspectReply{holder("a", 10, 5)}, false, nil},
 		"the third one decides":          {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6)}, false, nil},
-		"all differ":                     {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6), {Left: free}}, true, nil},
-		"two are free":                   {[]protocol.InspectReply{{Left: free}, {Left: free}}, true, nil},
+		"all differ":                     {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6), {Left: leftFree}}, true, nil},
+		"two are free":                   {[]protocol.InspectReply{{Left: leftFree}, {Left: leftFree}}, true, nil},
 		"a value without a token":        {[]protocol.InspectReply{holder("", -1, 5), holder("", -1, 5)}, true, &protocol.InspectReply{Left: -1, Granted: 5}},
 		"the same token, other metadata": {[]protocol.InspectReply{holder("a x", 10, 5), holder("a y", 10, 5)}, true, &protocol.InspectReply{Value: "a", Left: 10, Granted: 5}},
 	} {

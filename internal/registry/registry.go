@@ -33,28 +33,28 @@ type record[H comparable] struct {
 // An Epoch counts the invalidations of a token.
 type Epoch uint32
 
-func (t *record[H]) mayBeReleased() bool {
-	return t.releasing > 0 || !t.unconfirmed.IsZero() && time.Now().Before(t.unconfirmed)
+func (rec *record[H]) mayBeReleased() bool {
+	return rec.releasing > 0 || !rec.unconfirmed.IsZero() && time.Now().Before(rec.unconfirmed)
 }
 
-func (t *record[H]) unused() bool {
-	return len(t.handles) == 0 && t.resuming == 0 && !t.pinned && !t.mayBeReleased()
+func (rec *record[H]) unused() bool {
+	return len(rec.handles) == 0 && rec.resuming == 0 && !rec.pinned && !rec.mayBeReleased()
 }
 
 // upsert calls f with the record of token, creating it if necessary.
 func (r *Registry[H]) upsert(token string, f func(*record[H])) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := r.records[token]
-	if t == nil {
+	rec := r.records[token]
+	if rec == nil {
 		if r.records == nil {
 			r.records = make(map[string]*record[H])
 		}
-		t = new(record[H])
-		t.handles = t.first[:0]
-		r.records[token] = t
+		rec = new(record[H])
+		rec.handles = rec.first[:0]
+		r.records[token] = rec
 	}
-	if f(t); t.unused() {
+	if f(rec); rec.unused() {
 		delete(r.records, token)
 	}
 }
@@ -63,8 +63,8 @@ func (r *Registry[H]) upsert(token string, f func(*record[H])) {
 func (r *Registry[H]) visit(token string, f func(*record[H])) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if t := r.records[token]; t != nil {
-		if f(t); t.unused() {
+	if rec := r.records[token]; rec != nil {
+		if f(rec); rec.unused() {
 			delete(r.records, token)
 		}
 	}
@@ -72,23 +72,23 @@ func (r *Registry[H]) visit(token string, f func(*record[H])) {
 
 // Add registers a live handle with a lease of ttl.
 func (r *Registry[H]) Add(token string, h H, ttl time.Duration) {
-	r.upsert(token, func(t *record[H]) {
-		t.handles, t.longestTTL = append(t.handles, h), max(t.longestTTL, ttl)
+	r.upsert(token, func(rec *record[H]) {
+		rec.handles, rec.longestTTL = append(rec.handles, h), max(rec.longestTTL, ttl)
 	})
 }
 
 // Remove unregisters a handle, if it is registered.
 func (r *Registry[H]) Remove(token string, h H) {
-	r.visit(token, func(t *record[H]) {
-		if i := slices.Index(t.handles, h); i >= 0 {
-			t.handles = slices.Delete(t.handles, i, i+1)
+	r.visit(token, func(rec *record[H]) {
+		if i := slices.Index(rec.handles, h); i >= 0 {
+			rec.handles = slices.Delete(rec.handles, i, i+1)
 		}
 	})
 }
 
 // Live returns the handles of token.
 func (r *Registry[H]) Live(token string) (handles []H) {
-	r.visit(token, func(t *record[H]) { handles = slices.Clone(t.handles) })
+	r.visit(token, func(rec *record[H]) { handles = slices.Clone(rec.handles) })
 	return handles
 }
 
@@ -97,8 +97,8 @@ func (r *Registry[H]) Live(token string) (handles []H) {
 func (r *Registry[H]) Find(match func(H) bool) (handles []H) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, t := range r.records {
-		for _, h := range t.handles {
+	for _, rec := range r.records {
+		for _, h := range rec.handles {
 			if match(h) {
 				handles = append(handles, h)
 			}
@@ -109,18 +109,18 @@ func (r *Registry[H]) Find(match func(H) bool) (handles []H) {
 
 // RecordTTL records that a lease of ttl is about to be requested for token.
 func (r *Registry[H]) RecordTTL(token string, ttl time.Duration) {
-	r.visit(token, func(t *record[H]) { t.longestTTL = max(t.longestTTL, ttl) })
+	r.visit(token, func(rec *record[H]) { rec.longestTTL = max(rec.longestTTL, ttl) })
 }
 
 // SetPinned records whether a critical section is running under token. The pin
 // outlives the token's handles.
 func (r *Registry[H]) SetPinned(token string, pinned bool) {
-	r.upsert(token, func(t *record[H]) { t.pinned = pinned })
+	r.upsert(token, func(rec *record[H]) { rec.pinned = pinned })
 }
 
 // Pinned reports whether token is pinned.
 func (r *Registry[H]) Pinned(token string) (pinned bool) {
-	r.visit(token, func(t *record[H]) { pinned = t.pinned })
+	r.visit(token, func(rec *record[H]) { pinned = rec.pinned })
 	return pinned
 }
 
@@ -128,10 +128,10 @@ func (r *Registry[H]) Pinned(token string) (pinned bool) {
 // false if a release is in progress or unconfirmed. Otherwise the caller must
 // pass the epoch to EndResume.
 func (r *Registry[H]) BeginResume(token string, ttl time.Duration) (epoch Epoch, ok bool) {
-	r.upsert(token, func(t *record[H]) {
-		if epoch, ok = t.epoch, !t.mayBeReleased(); ok {
-			t.resuming++
-			t.longestTTL = max(t.longestTTL, ttl)
+	r.upsert(token, func(rec *record[H]) {
+		if epoch, ok = rec.epoch, !rec.mayBeReleased(); ok {
+			rec.resuming++
+			rec.longestTTL = max(rec.longestTTL, ttl)
 		}
 	})
 	return epoch, ok
@@ -140,29 +140,29 @@ func (r *Registry[H]) BeginResume(token string, ttl time.Duration) (epoch Epoch,
 // EndResume returns false if token was invalidated since BeginResume. Add the
 // new handle first, so that no invalidation can miss it.
 func (r *Registry[H]) EndResume(token string, epoch Epoch) (valid bool) {
-	r.visit(token, func(t *record[H]) {
-		t.resuming--
-		valid = t.epoch == epoch
+	r.visit(token, func(rec *record[H]) {
+		rec.resuming--
+		valid = rec.epoch == epoch
 	})
 	return valid
 }
 
 // BeginRelease records the start of an attempt to release token.
 func (r *Registry[H]) BeginRelease(token string) {
-	r.upsert(token, func(t *record[H]) { t.releasing++ })
+	r.upsert(token, func(rec *record[H]) { rec.releasing++ })
 }
 
 // EndRelease balances one call of BeginRelease.
 func (r *Registry[H]) EndRelease(token string) {
-	r.visit(token, func(t *record[H]) { t.releasing-- })
+	r.visit(token, func(rec *record[H]) { rec.releasing-- })
 }
 
 // Invalidate fails the Resume calls in progress for token, and returns its
 // handles other than except for the caller to end.
 func (r *Registry[H]) Invalidate(token string, except H) (handles []H) {
-	r.visit(token, func(t *record[H]) {
-		t.epoch++
-		for _, h := range t.handles {
+	r.visit(token, func(rec *record[H]) {
+		rec.epoch++
+		for _, h := range rec.handles {
 			if h != except {
 				handles = append(handles, h)
 			}
@@ -175,9 +175,9 @@ func (r *Registry[H]) Invalidate(token string, except H) (handles []H) {
 // mark lasts for ttl or the longest recorded TTL, whichever is greater, plus
 // margin. By then the lease has ended either way.
 func (r *Registry[H]) MarkUnconfirmed(token string, ttl, margin time.Duration) {
-	r.upsert(token, func(t *record[H]) {
-		if until := time.Now().Add(max(ttl, t.longestTTL) + margin); until.After(t.unconfirmed) {
-			t.unconfirmed = until
+	r.upsert(token, func(rec *record[H]) {
+		if until := time.Now().Add(max(ttl, rec.longestTTL) + margin); until.After(rec.unconfirmed) {
+			rec.unconfirmed = until
 		}
 		r.sweep()
 	})
@@ -188,8 +188,8 @@ func (r *Registry[H]) sweep() {
 	if r.untilSweep--; r.untilSweep > 0 {
 		return
 	}
-	for token, t := range r.records {
-		if t.unused() {
+	for token, rec := range r.records {
+		if rec.unused() {
 			delete(r.records, token)
 		}
 	}
@@ -198,7 +198,7 @@ func (r *Registry[H]) sweep() {
 
 // Confirm records that Redis no longer holds token.
 func (r *Registry[H]) Confirm(token string) {
-	r.visit(token, func(t *record[H]) { t.unconfirmed = time.Time{} })
+	r.visit(token, func(rec *record[H]) { rec.unconfirmed = time.Time{} })
 }
 
 // Len returns the number of records.

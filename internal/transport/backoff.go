@@ -42,8 +42,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 
 // Retry calls try up to MaxAttempts times, with backoff, and returns its last
 // error. It stops early on success, on an error that is not transient, when try
-// says so, or when ctx ends. It calls try at least once, even if ctx has ended.
-// For unbatched, see [MaybeAnothers].
+// returns stop, or when ctx ends. It calls try at least once, even if ctx has
+// ended. The last attempt is unbatched if the error before it satisfies
+// [MaybeCollateral].
 func Retry(ctx context.Context, try func(unbatched bool) (stop bool, err error)) error {
 	return RetryAfter(ctx, nil, try)
 }
@@ -60,7 +61,7 @@ func RetryAfter(ctx context.Context, err error, try func(unbatched bool) (stop b
 			break
 		}
 		var stop bool
-		stop, err = try(n == MaxAttempts-1 && MaybeAnothers(err))
+		stop, err = try(n == MaxAttempts-1 && MaybeCollateral(err))
 		if stop || err == nil || !IsTransient(err) {
 			break
 		}

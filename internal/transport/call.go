@@ -14,12 +14,12 @@ type Call struct {
 	Reply string // Reply and Err are valid once Done is closed
 	Err   error
 
-	ctx      context.Context // the caller's; may end before the call does
-	self     [1]*Call        // backs a batch of one without an allocation
-	done     chan struct{}   // nil if the call is synchronous
-	finished atomic.Bool
-	progress progress
-	watchers atomic.Pointer[watcher]
+	ctx       context.Context // the caller's; may end before the call does
+	self      [1]*Call        // backs a batch of one without an allocation
+	done      chan struct{}   // nil if the call is synchronous
+	finished  atomic.Bool
+	progress  progress
+	callbacks atomic.Pointer[callback]
 }
 
 // progress records how far a request has got on its way to the server.
@@ -34,14 +34,14 @@ const (
 	stageWritten                // possibly written; see Once.Args
 )
 
-// A watcher is an element of the list of WhenDone callbacks.
-type watcher struct {
+// A callback is an element of the list that WhenDone builds.
+type callback struct {
 	f    func()
-	next *watcher
+	next *callback
 }
 
-// notified replaces the watchers of a call that is done.
-var notified watcher
+// notified replaces the callbacks of a call that is done.
+var notified callback
 
 var closed = func() <-chan struct{} {
 	c := make(chan struct{})
@@ -86,8 +86,8 @@ func (c *Call) Finish(reply string, err error) {
 		return
 	}
 	close(c.done)
-	for w := c.watchers.Swap(&notified); w != nil; w = w.next {
-		w.f()
+	for cb := c.callbacks.Swap(&notified); cb != nil; cb = cb.next {
+		cb.f()
 	}
 }
 
@@ -98,14 +98,14 @@ func (c *Call) WhenDone(f func()) {
 		f()
 		return
 	}
-	w := &watcher{f: f}
+	cb := &callback{f: f}
 	for {
-		w.next = c.watchers.Load()
-		if w.next == &notified {
+		cb.next = c.callbacks.Load()
+		if cb.next == &notified {
 			f()
 			return
 		}
-		if c.watchers.CompareAndSwap(w.next, w) {
+		if c.callbacks.CompareAndSwap(cb.next, cb) {
 			return
 		}
 	}
@@ -134,7 +134,8 @@ func (c *Call) InFlight() bool {
 // request cannot be executed later.
 func (c *Call) HasReply() bool { return !c.InFlight() && !MaybeExecuted(c.Err) }
 
-// Finished reports whether Finish has been called.
+// Finished reports whether Finish has been called. Unlike Done, it does not
+// make Reply and Err safe to read from another goroutine.
 func (c *Call) Finished() bool { return c.finished.Load() }
 
 // TimedOut returns the error for a call that got no reply within limit. The

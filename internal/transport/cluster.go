@@ -45,8 +45,8 @@ func (c *cluster) Start(ctx context.Context, r Request) *Call {
 	return c.pipelineFor(route{addr, c.replicas != nil && r.Acknowledged != nil}).Start(ctx, r)
 }
 
-// Do never sends from the calling goroutine, which a stallMonitor could not
-// unblock.
+// Do always sends from another goroutine, so that a stallMonitor can unblock the
+// caller.
 func (c *cluster) Do(ctx context.Context, r Request) *Call {
 	call := c.Start(ctx, r)
 	<-call.Done()

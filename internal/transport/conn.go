@@ -1,8 +1,6 @@
 package transport
 
-import (
-	"context"
-)
+import "context"
 
 // A Conn sends requests through an Engine and waits for their replies.
 type Conn struct{ Engine }
@@ -26,7 +24,7 @@ var ErrAbandoned error = &failure{text: "the reply was not waited for", executed
 // returns ErrAbandoned if it reports true.
 func (conn Conn) SendUnless(ctx context.Context, r Request, wake <-chan struct{}, abandon func() bool) (*Call, string, error) {
 	c, reply, err := conn.send(ctx, r, wake, abandon)
-	if fallback, ok := r.WhileMoving(err); ok {
+	if fallback, ok := r.FallbackFor(err); ok {
 		return conn.SendUnless(ctx, fallback, wake, abandon)
 	}
 	return c, reply, err
@@ -53,7 +51,7 @@ func (conn Conn) send(ctx context.Context, r Request, wake <-chan struct{}, aban
 		if !c.InFlight() { // a reply counts even if ctx has ended too
 			return c, c.Reply, conn.callerError(ctx, c.Err, c)
 		}
-		if ctx.Err() == nil { // an impatient caller is no sign of a failover
+		if ctx.Err() == nil { // only the request's own timeout suggests a failover
 			conn.RefreshTopology(r.Key())
 		}
 		return c, "", conn.callerError(ctx, bounded.Err(), c)

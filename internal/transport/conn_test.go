@@ -41,11 +41,11 @@ func (c *customContext) Err() error {
 
 func TestSendReturnsAtTimeoutOrContextEnd(t *testing.T) {
 	script := NewScript("")
-	send := func(t *testing.T, conn Conn, ctx context.Context, limit, want time.Duration, is error) {
+	send := func(t *testing.T, conn Conn, ctx context.Context, limit, want time.Duration, wantErr error) {
 		began := time.Now()
 		_, _, err := conn.Send(ctx, script.Request(limit, []any{"key"}))
 		require.Error(t, err)
-		require.Equal(t, is != nil, IsContextError(err), err)
+		require.Equal(t, wantErr != nil, IsContextError(err), err)
 		require.Equal(t, want, time.Since(began))
 	}
 	for _, end := range []time.Duration{time.Millisecond, 50 * time.Millisecond, time.Second} {

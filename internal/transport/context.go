@@ -67,7 +67,7 @@ func batchContext(batch []*Call) (context.Context, context.CancelFunc) {
 
 // Limited returns a context that ends with ctx or after limit+grace. In the
 // latter case requests fail with a timeout rather than a context error, because
-// the caller's context is still live. It adds no deadline.
+// the caller's context is still live. Its Deadline is that of ctx.
 func Limited(ctx context.Context, limit, grace time.Duration) (limited context.Context, stop func()) {
 	limited, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(limit+grace, func() { cancel(&limitError{limit}) })
@@ -118,7 +118,7 @@ func WithContextError(ctx context.Context, err error) error {
 	}
 	if deadline, ok := ctx.Deadline(); ok && IsTimeout(err) && !time.Now().Before(deadline) {
 		// The timer of ctx may be about to fire. The wait is bounded because
-		// a context detached by hand can keep its deadline and never end.
+		// a custom context can report a deadline and never end.
 		Sleep(ctx, 5*time.Millisecond)
 	}
 	if ctx.Err() == nil || IsContextError(err) || !IsTransient(err) {

@@ -58,7 +58,7 @@ func (c *cluster) RefreshTopology(key string) {
 	Recover(func() { c.topology.ReloadState(context.Background()) }, c.logPanic)
 }
 
-// suspect keeps reloads away from a node that NodeFor returned.
+// suspect marks a node from NodeFor as unresponsive, so that reloads skip it.
 func (c *cluster) suspect(addr string, on Subscriber) {
 	node, ok := on.(*redis.Client)
 	if !ok {
@@ -161,6 +161,9 @@ func (skipHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proces
 // failover. The monitor fails each call whose slot has a new primary, so that
 // it can be retried there. If the old primary wakes up, the original request
 // may still follow a redirect and be executed; see MaybeLate.
+//
+// A round trip that began before the topology was loaded has no known node, so
+// any primary counts as new.
 type stallMonitor struct {
 	cluster *cluster
 	addr    string // the node in use; empty if unknown

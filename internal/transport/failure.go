@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	// ErrInterrupted stands in for the result of a call until it returns,
-	// because a client hook may panic or end the goroutine.
+	// ErrInterrupted is the result of a call that never returned, because a
+	// client hook panicked or ended the goroutine.
 	ErrInterrupted = errors.New("interrupted by a panic or runtime.Goexit")
 
 	// ErrNotReplicated reports that too few replicas acknowledged a request.
@@ -113,7 +113,7 @@ func notReplicated(reason string) error {
 	return &failure{text: ErrNotReplicated.Error() + ": " + reason, cause: ErrNotReplicated}
 }
 
-// errReplaced is the error of a call that a stallMonitor gave up.
+// errReplaced is the error of a call that a stallMonitor gave up on.
 var errReplaced error = &failure{
 	text: "no reply, and the slot has got another primary", executed: true, transient: true, outage: true,
 }
@@ -183,7 +183,7 @@ func MaybeLate(err error) bool {
 }
 
 // Common returns the part of err that any other request for the same key would
-// have met too, such as a refused dial or OOM, or nil if there is none. Hook
+// also get, such as a refused dial or OOM, or nil if there is none. Hook
 // errors, dropped connections and timeouts do not qualify, since one caller's
 // context, metadata or TTL can cause them. Nor do errors of several servers.
 func Common(err error) error {
@@ -230,11 +230,11 @@ func Shareable(err error) error {
 	return errUnanswered
 }
 
-// MaybeAnothers reports whether another request in the same batch may have
+// MaybeCollateral reports whether another request in the same batch may have
 // caused err, by making a hook reject the batch or the connection drop. The
 // last attempt is then sent unbatched. Slow failures are excluded, because
 // retrying them one by one would delay other requests.
-func MaybeAnothers(err error) bool {
+func MaybeCollateral(err error) bool {
 	var multi multiError
 	return err != nil && Common(err) == nil && !IsContextError(err) && !IsTimeout(err) &&
 		!errors.As(err, &multi) && !IsServerReply(err) &&

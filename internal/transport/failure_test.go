@@ -103,15 +103,15 @@ func TestErrorClassification(t *testing.T) {
 	require.False(t, MaybeExecuted(nil))
 }
 
-func TestMaybeAnothers(t *testing.T) {
+func TestMaybeCollateral(t *testing.T) {
 	for _, err := range []error{io.EOF, errWork, &net.OpError{Op: "read", Err: errWork}} {
-		require.True(t, MaybeAnothers(err), "%v", err)
+		require.True(t, MaybeCollateral(err), "%v", err)
 	}
 	for _, err := range []error{
 		nil, context.Canceled, NoReply(time.Second), errReplaced, redis.ErrPoolTimeout, redis.ErrClosed,
 		&net.OpError{Op: "dial", Err: errWork}, serverError("ERR x"), parts{io.EOF},
 	} {
-		require.False(t, MaybeAnothers(err), "%v", err)
+		require.False(t, MaybeCollateral(err), "%v", err)
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// FuzzAnswers checks that an error reply is classified by its state alone, and
+// FuzzErrorReplies checks that an error reply is classified by its state alone, and
 // that a transient reply from the server is always a refusal.
-func FuzzAnswers(f *testing.F) {
+func FuzzErrorReplies(f *testing.F) {
 	for _, text := range []string{"", "LOADING", " x", "ERR ", "BUSYKEY", "my-proxy.local: READONLY x", "ERR Error running script (call to f_2597): @user_script:1: @user_script: 1: -", "NOPERM this user has no permissions", "upstream failure", "ERR user_script:1: x", "Error compiling script (new function): "} {
 		f.Add("WRONGTYPE", text)
 		f.Add("A", text)

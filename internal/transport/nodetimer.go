@@ -25,7 +25,7 @@ type NodeTimer struct {
 //     SetupTrips*limit.
 //
 // While the server is failing, the last two periods shrink to limit, so a dead
-// server costs the allowance only once.
+// server causes the longer wait only once.
 //
 // Watch must be called after c.WillFinish and before c.Request is passed to an
 // Engine. It does not finish c, and expired may race with a reply.

@@ -47,9 +47,8 @@ func (cmd *Once) init(ctx context.Context, r *Request, args []any, withSource bo
 }
 
 // Args returns the arguments and marks the command as possibly written. Hooks
-// and cluster routing call it too, so only the absence of a call proves
-// anything. A writeProbe is exact, but gets in the way of mocks that compare
-// arguments.
+// and cluster routing call it too, so a marked command may still be unwritten.
+// A writeProbe is exact, but breaks mocks that compare arguments.
 func (cmd *Once) Args() []any {
 	if p := cmd.progress; p != nil {
 		p.stage.Store(stageWritten)

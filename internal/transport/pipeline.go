@@ -13,9 +13,10 @@ const (
 	// it queues requests. One would not keep both ends busy, and more would
 	// make the batches smaller.
 	Trips = 2
-	// BurstSize queued requests start an extra round trip, up to BurstTrips in
-	// all. Redis replies only after it has executed a whole batch, so with a
-	// few large batches the server and the callers would take turns idling.
+	// BurstSize is the queue length that starts an extra round trip, up to a
+	// total of BurstTrips. Redis replies only after it has executed a whole
+	// batch, so with a few large batches the server and the callers would take
+	// turns idling.
 	// Batches that wait for replicas hold their connections too long to burst.
 	BurstSize  = 16
 	BurstTrips = 6
@@ -94,7 +95,7 @@ func (p *pipeline) Do(ctx context.Context, r Request) *Call {
 		<-c.Done()
 		return c
 	}
-	defer p.handOff(id) // even if a client hook panics
+	defer p.endTrip(id) // even if a client hook panics
 	p.send(c.self[:])
 	return c
 }
@@ -147,8 +148,8 @@ func (p *pipeline) begin(now time.Time) (id int) {
 	return p.lastID
 }
 
-// handOff ends a round trip and leaves the queue to a new goroutine.
-func (p *pipeline) handOff(id int) {
+// endTrip ends a round trip and leaves the queue to a new goroutine.
+func (p *pipeline) endTrip(id int) {
 	if id, batch := p.next(id); batch != nil {
 		go p.run(id, batch)
 	}
@@ -159,7 +160,7 @@ func (p *pipeline) run(id int, batch []*Call) {
 	growStack(0)
 	defer func() {
 		if batch != nil { // a client hook called runtime.Goexit
-			p.handOff(id)
+			p.endTrip(id)
 		}
 	}()
 	for batch != nil {
@@ -208,7 +209,8 @@ func (p *pipeline) flushOverdue() {
 // growStack grows the stack of a new goroutine to the size that a round trip
 // needs while it is still nearly empty. Growing it deep inside go-redis means
 // adjusting every frame, which costs more than the request itself (see
-// BenchmarkSeparateNames). A long-lived goroutine would have to be stopped.
+// BenchmarkSeparateNames). A long-lived goroutine would avoid the cost, but a
+// Locker has no Close to stop it.
 //
 //go:noinline
 func growStack(zero int) byte {

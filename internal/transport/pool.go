@@ -26,9 +26,9 @@ func shortageOf(client any) string {
 	return fmt.Sprintf("all %d connections of the client are in use", size)
 }
 
-// attemptsToRedial returns how many more READONLY replies it can take until the
-// client has used a new connection. go-redis closes a connection on that reply,
-// but every other one in the pool may lead to the same demoted primary.
+// attemptsToRedial returns how many more attempts ensure that one uses a new
+// connection. go-redis closes a connection after READONLY, but all the others in
+// the pool may lead to the same demoted primary.
 func attemptsToRedial(client any) int {
 	c, ok := client.(interface{ PoolStats() *redis.PoolStats })
 	if !ok {

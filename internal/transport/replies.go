@@ -9,7 +9,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// transientStates begin the error replies of a server that cannot serve yet.
+// A state is the code or phrase that begins an error reply; see HasState.
+
+// transientStates are the states of a server that cannot serve yet.
 // The codes are the same in Redis 6.2 to 8.8 and Valkey 8.0 and 9.1, although
 // the text after them differs.
 //
@@ -33,8 +35,8 @@ var transientStates = []string{
 // nonLocal is how a cluster replica refuses a script's write in Valkey 9.1.
 const nonLocal = "Attempted to access a non local key"
 
-// commonStates begin the error replies that depend only on the server, the key
-// and the user, and not on the arguments of the request.
+// commonStates depend only on the server, the key and the user, and not on the
+// arguments of the request.
 var commonStates = append([]string{"WRONGTYPE", "NOPERM", "NOAUTH", "WRONGPASS", "OOM", "MISCONF"}, transientStates...)
 
 // refusals begin the error replies to a request that was not executed.
@@ -134,9 +136,9 @@ var setupSteps = []string{
 }
 
 // isSetupError reports whether the server rejected the connection rather than
-// the command, as it does while a password or an ACL is being changed. It goes
-// by the text because a writeProbe in every command would show client hooks an
-// argument that is not a string.
+// the command, as it does while a password or an ACL is being changed. It matches
+// the text. A writeProbe in every command would be exact, but would show client
+// hooks an argument that is not a string.
 func isSetupError(err error) bool {
 	var reply redis.Error
 	if !errors.As(err, &reply) {

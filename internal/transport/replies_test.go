@@ -84,7 +84,7 @@ func TestProxyFailuresAreLikeDroppedConnections(t *testing.T) {
 		"ERR handle response, backend conn reset",
 	} {
 		err := fmt.Errorf("hook: %w", serverError(text))
-		for _, is := range []func(error) bool{IsTransient, IsOutage, MaybeExecuted, MaybeAnothers, IsServerReply} {
+		for _, is := range []func(error) bool{IsTransient, IsOutage, MaybeExecuted, MaybeCollateral, IsServerReply} {
 			require.Equal(t, is(io.EOF), is(err), text)
 		}
 		require.True(t, MaybeLate(err), text)

@@ -46,9 +46,9 @@ func (s *Script) Request(timeout time.Duration, keys []any, args ...any) Request
 // Key returns the first key.
 func (r *Request) Key() string { return r.keys[0].(string) }
 
-// WhileMoving returns r with fewer keys if err reports a slot migration and
+// FallbackFor returns r with fewer keys if err reports a slot migration and
 // r.Fallback allows it.
-func (r *Request) WhileMoving(err error) (fallback Request, ok bool) {
+func (r *Request) FallbackFor(err error) (fallback Request, ok bool) {
 	if r.Fallback == nil || !isSplit(err) {
 		return Request{}, false
 	}

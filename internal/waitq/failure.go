@@ -38,7 +38,7 @@ func (q *Queue) attemptFailed(w *Waiter, r Reply, now time.Time) error {
 		return r.Err
 	}
 
-	callerSpecific := transport.MaybeAnothers(r.Err)
+	callerSpecific := transport.MaybeCollateral(r.Err)
 	failedAlone := callerSpecific && w.unbatched
 	w.unbatched = callerSpecific && (q.contended || w.tries == transport.MaxAttempts-1)
 	// A shared waiter may have got a place, which it must not occupy unawares.
@@ -113,7 +113,7 @@ func (q *Queue) lastReply(w *Waiter) (contended bool, outage error) {
 // dropped connection does not count.
 func (q *Queue) newOutage() error {
 	f := &q.failures
-	if f.outage == nil || f.warned || !q.contended || !f.repeated && transport.MaybeAnothers(f.outage) {
+	if f.outage == nil || f.warned || !q.contended || !f.repeated && transport.MaybeCollateral(f.outage) {
 		return nil
 	}
 	f.warned = true
