@@ -2,7 +2,7 @@
 std = {
   read_globals = {
     "redis", "KEYS", "ARGV", "string", "table", "math", "tonumber", "tostring", "type", "pcall", "ipairs", "pairs",
-    "select",
+    "select", "error",
   },
 }
 max_line_length = 120

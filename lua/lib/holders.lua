@@ -9,20 +9,40 @@ local function now_ms()
   return tonumber(string.sub(now(), 1, -4))
 end
 
+local function end_at(rank)
+  local entry = redis.call('ZRANGE', KEYS[4], rank, rank, 'WITHSCORES')
+  return tonumber(entry[2] or 0), entry[1]
+end
+
+local skew
+
+-- Returns the time in ms that the scores count from. The set may have migrated
+-- from a server with another clock. Migration preserves its TTL, which equals the
+-- longest lease, so the two reveal the skew. Call this before changing the set.
+local function lease_clock()
+  if not skew then
+    local left = redis.call('PTTL', KEYS[4])
+    local measured = left < 0 and 0 or now_ms() + left - end_at(-1)
+    -- A measurement can be 1 ms off. Steps of 5 ms keep that from accumulating.
+    skew = math.ceil((measured - 1) / 5) * 5
+  end
+  return now_ms() - skew
+end
+
 local function count_holders()
-  return redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', now_ms()), '+inf')
+  return redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', lease_clock()), '+inf')
 end
 
 -- Returns the remaining lease of token in ms, or nil if it is not a holder.
 local function lease_of(token)
-  local left = tonumber(redis.call('ZSCORE', KEYS[4], token) or 0) - now_ms()
+  local left = tonumber(redis.call('ZSCORE', KEYS[4], token) or 0) - lease_clock()
   return left > 0 and left or nil
 end
 
 -- Returns the remaining lease and the token at a rank: 0 ends first, -1 last.
 local function lease_at(rank)
-  local entry = redis.call('ZRANGE', KEYS[4], rank, rank, 'WITHSCORES')
-  return tonumber(entry[2] or 0) - now_ms(), entry[1]
+  local ends, token = end_at(rank)
+  return ends - lease_clock(), token
 end
 
 -- Returns a holder's fence, or nil, and its metadata with the leading space.
@@ -42,7 +62,7 @@ local function follow_longest_lease()
 end
 
 local function set_lease(token, ttl)
-  redis.call('ZADD', KEYS[4], string.format('%.0f', now_ms() + ttl), token)
+  redis.call('ZADD', KEYS[4], string.format('%.0f', lease_clock() + ttl), token)
   follow_longest_lease()
 end
 
@@ -56,7 +76,12 @@ local function add_holder(token, metadata, ttl, fence)
   -- Fail now without the permission, or the lock would later look lost.
   lease_of(token)
   redis.call('HSET', KEYS[5], token, fence .. metadata)
-  set_lease(token, ttl)
+  local ok, err = pcall(set_lease, token, ttl)
+  if not ok then
+    -- A lease that outlasted the set's TTL would look like skew and end the others.
+    redis.pcall('ZREM', KEYS[4], token)
+    error(err, 0)
+  end
   -- Dropping two expired holders for each new one bounds both memory and work.
   for _ = 1, 2 do
     local left, first = lease_at(0)

@@ -318,3 +318,32 @@ func TestReaderEntersWhenTheWriterAheadDies(t *testing.T) {
 		servedNow(t, reader)
 	})
 }
+
+// Migration copies the scores of the leases but restores TTLs relative to the new
+// node's clock.
+func TestSharedLeasesSurviveMigrationToAnotherClock(t *testing.T) {
+	const leases, ms = "{lock:a}:leases:fence:queue", time.Millisecond
+	for _, skew := range []time.Duration{-time.Hour, -7 * ms, 0, 6 * ms, 7 * ms, 45 * time.Second, 48*time.Hour + 3*ms} {
+		t.Run(skew.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx, three, end := t.Context(), redislock.WithLimit(3), time.Now().Add(time.Minute)
+				dead, live, leaving := r.acquire("a", time.Minute, three), r.acquire("a", time.Hour, three), r.acquire("a", 2*time.Hour, three)
+				for _, lock := range []*redislock.Lock{dead, live, leaving} {
+					require.NoError(t, r.Admin.ZIncrBy(ctx, leases, -float64(skew.Milliseconds()), lock.Token()).Err())
+				}
+
+				require.NoError(t, leaving.Release(ctx))
+				for range 50 { // rounding errors must not add up
+					time.Sleep(1300 * time.Microsecond)
+					require.NoError(t, live.Extend(ctx, time.Hour))
+				}
+				_, err := r.locker().TryAcquire(ctx, "a", time.Minute, redislock.WithLimit(2))
+				require.ErrorIs(t, err, redislock.ErrNotAcquired)
+				require.NoError(t, live.Release(ctx))
+				writer := <-waitFor(ctx, r.locker(), "a", time.Minute)
+				require.NoError(t, writer.err)
+				require.WithinRange(t, writer.at, end.Add(-ms), end.Add(11*ms))
+			})
+		})
+	}
+}

@@ -238,6 +238,18 @@ func TestServerSemaphoreSurvivesSlotMigration(t *testing.T) {
 			}
 		}
 	})
+	t.Run("clock ahead", func(t *testing.T) {
+		const name = "skewed"
+		a, b := hold(t, lk, name, time.Minute, four), hold(t, lk, name, time.Hour, four)
+		// The servers share one clock, so backdate the leases instead.
+		for _, lock := range []*redislock.Lock{a, b} {
+			s.cluster.Primary(t, keyOf(name)).Do(t, "ZINCRBY", leasesOf(name), -30*time.Minute.Milliseconds(), lock.Token())
+		}
+		s.cluster.MoveSlot(t, keyOf(name), s.otherPrimary(t, name))
+		releaseEach(t, b)
+		assertBusy(t, s.locker(t), name)
+		releaseEach(t, a)
+	})
 	t.Run("revoke", func(t *testing.T) {
 		a, b := hold(t, lk, "a", time.Minute, four), hold(t, lk, "a", time.Minute, four)
 		m := s.cluster.BeginMigration(t, keyOf("a"), s.otherPrimary(t, "a"))
@@ -337,3 +349,18 @@ func TestServerSharedLockNamesRefusedCommand(t *testing.T) {
 		})
 	}
 }
+
+func TestServerFailedReaderLeavesOtherLeasesAlone(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, "single")
+	for _, command := range []string{"PEXPIRE", "PTTL", "ZRANGE", "ZADD"} {
+		first := hold(t, s.locker(t), command, time.Minute, asReader)
+		s.setUser(t, command, append(documentedACL(t), "-"+command)...)
+		_, err := s.lockerAs(t, command).TryAcquire(t.Context(), command, time.Hour, asReader)
+		require.Error(t, err, command)
+		require.Equal(t, []any{first.Token()}, s.servers[0].Do(t, "ZRANGE", leasesOf(command), 0, -1), command)
+		releaseEach(t, first)
+	}
+}
+
+func leasesOf(name string) string { return "{" + keyOf(name) + "}:leases:fence:queue" }

@@ -184,7 +184,7 @@ func (c *checker) scriptRan(server int, name, script string, args []string, gran
 		if g.revoked != old.revoked {
 			c.note(r, who, "revokes", g.token, "")
 		}
-		if g.until.Sub(old.until).Abs() > leaseRounding {
+		if g.until.Sub(old.until).Abs() > t.rounding() {
 			c.note(r, who, "sets lease", g.token, g.until.Sub(now))
 			c.checkLeaseChange(r, *g, args)
 		}

@@ -102,8 +102,8 @@ func (c *checker) promoted(s snapshot) {
 }
 
 // moved records that a name is now on the server with the given clock and data.
-// Minimum holds and shared leases refer to absolute times, so they shift by the
-// difference between the clocks.
+// A minimum hold counts from an absolute time, so it shifts by the difference
+// between the clocks.
 func (c *checker) moved(name string, to *clock, s snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,10 +113,7 @@ func (c *checker) moved(name string, to *clock, s snapshot) {
 	c.note(r, "", "slot moves", "", skew)
 	if skew.Abs() > time.Microsecond {
 		for _, g := range slices.Concat(n.live(), grants) {
-			t := c.token(g.token)
-			if t.skewed = true; g.marker != "" {
-				t.broken, t.abandoned, c.token(g.marker).abandoned = time.Now(), true, true
-			}
+			c.token(g.token).skewed = true
 		}
 	}
 	n.replace(grants)

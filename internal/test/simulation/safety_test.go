@@ -52,13 +52,19 @@ func (c *checker) checkFreed(r *record, n *node, g grant) {
 	}
 }
 
-// leaseRounding allows for scripts that copy a lease in whole milliseconds.
-const leaseRounding = 2 * time.Millisecond
+// rounding returns how much a script may change t's lease without meaning to.
+// Scripts count in whole milliseconds, and correct for skew in steps of five.
+func (t *tokenState) rounding() time.Duration {
+	if t.skewed {
+		return 5 * time.Millisecond
+	}
+	return 2 * time.Millisecond
+}
 
 // checkLeaseChange checks that only a request for a token changes its lease.
 func (c *checker) checkLeaseChange(r *record, g grant, args []string) {
 	named := slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, g.token) })
-	if !named && !isMarker(g.token) && !c.token(g.token).skewed {
+	if !named && !isMarker(g.token) {
 		c.fail(r, "another holder's request changes the lease of %.8s", g.token)
 	}
 }

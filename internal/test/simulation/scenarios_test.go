@@ -71,9 +71,6 @@ func (p *plan) mixModes(r rng) {
 	default:
 		p.Modes = []mode{writer, reader, permit, permit, {true, permit.Limit + 1}}
 	}
-	if p.shares() && p.Deployment == cluster { // see checker.moved
-		p.Clocks = slices.Repeat(p.Clocks[:1], len(p.Clocks))
-	}
 }
 
 // addProcesses adds n processes like q, each with 1 to q.Workers workers.

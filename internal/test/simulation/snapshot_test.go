@@ -50,10 +50,14 @@ func (s snapshot) grants(name string) (grants []grant) {
 	if !strings.HasPrefix(token, sharedMarker) {
 		return []grant{{token: token, call: id, revoked: revoked, until: lock.until}}
 	}
-	leases := s.entries[s.prefix+companionKey(name, leasesSuffix)].scores
+	leases := s.entries[s.prefix+companionKey(name, leasesSuffix)]
 	holders := s.entries[s.prefix+companionKey(name, holdersSuffix)].fields
-	for _, token := range slices.Sorted(maps.Keys(leases)) {
-		until := time.UnixMilli(int64(leases[token]))
+	var longest float64 // ends when the key does, whatever the server's clock says
+	for _, end := range leases.scores {
+		longest = max(longest, end)
+	}
+	for _, token := range slices.Sorted(maps.Keys(leases.scores)) {
+		until := leases.until.Add(time.Duration(leases.scores[token]-longest) * time.Millisecond).Truncate(time.Millisecond)
 		if lock.until.Before(until) {
 			until = lock.until
 		}
