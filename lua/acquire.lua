@@ -124,6 +124,11 @@ if since and not revoked and limit then
   -- A marker without holders is about to expire, or its holders were evicted and
   -- may still be at work. Either way the caller waits.
   local holders = count_holders()
+  if holders > 0 and contended then
+    -- include: frozen
+    local retry = drop_frozen(token, holders)
+    if retry then return refusal(current, nil, wait(), retry) end
+  end
   if holders > 0 then serve(holders, retention, own) end
   -- A caller that fits waits only for the waiters ahead, and no push announces
   -- their death.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -81,6 +83,60 @@ func TestBusySemaphoreYieldsToPollingProcesses(t *testing.T) {
 		for range 5 {
 			time.Sleep(1100 * time.Millisecond)
 			require.NoError(t, other.WithLock(ctx, "a", time.Minute, work, permit, redislock.WithWait(30*time.Second)))
+		}
+	})
+}
+
+func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
+	const ttl = 2 * time.Second
+	for _, n := range []int{1, 2, 50} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx, two := t.Context(), redislock.WithLimit(2)
+				r.acquire("a", time.Hour, two)
+				holder := r.acquire("a", time.Hour, two)
+				r.queueFrozenWaiters(0) // subscribes their inbox
+				var waiters []<-chan acquired
+				for range 3 {
+					for range n {
+						ticket := fmt.Sprintf("%s %d 05 1 frozen 2", uuid.New(), ttl.Milliseconds())
+						_, err := r.ZAdd("{lock:a}:queue", float64(time.Now().UnixMicro()-1), ticket)
+						require.NoError(t, err)
+					}
+					waiters = append(waiters, waitFor(ctx, r.locker(), "a", ttl, two))
+					time.Sleep(time.Second)
+				}
+
+				require.NoError(t, holder.Release(ctx))
+				time.Sleep(ttl + 75*time.Millisecond)
+				for _, waiter := range waiters {
+					require.NoError(t, servedNow(t, waiter).Release(ctx))
+				}
+				require.False(t, r.Exists("{lock:a}:queue"))
+				require.EqualValues(t, 1, r.Admin.HLen(ctx, "{lock:a}:holders:fence:queue").Val())
+			})
+		})
+	}
+}
+
+func TestExpiredPermitsGoToResponsiveWaitersInOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		ctx, four, end := t.Context(), redislock.WithLimit(4), time.Now().Add(5*time.Minute)
+		r.acquire("a", time.Hour, four)
+		for range 3 {
+			r.acquire("a", time.Until(end), four).Detach()
+		}
+		var waiters []<-chan acquired
+		for range 6 {
+			waiters = append(waiters, lineUp(ctx, r.locker(), four))
+		}
+
+		time.Sleep(time.Until(end) + 10*time.Millisecond)
+		locks := []*redislock.Lock{servedNow(t, waiters[0]), servedNow(t, waiters[1]), servedNow(t, waiters[2])}
+		for i, waiter := range waiters[3:] {
+			require.Empty(t, waiter)
+			require.NoError(t, locks[i].Release(ctx))
+			servedNow(t, waiter)
 		}
 	})
 }
