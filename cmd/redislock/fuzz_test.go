@@ -87,6 +87,7 @@ func addRandomSeeds(f *testing.F, parts ...string) {
 // FuzzAddress checks that go-redis connects to the host that the text names.
 func FuzzAddress(f *testing.F) {
 	addRandomSeeds(f, "//", "//host", "host", ":", ":7001", "7001", "@", "#", "?", "/", "[::1]", ",")
+	f.Add("//:7001")
 	f.Fuzz(func(t *testing.T, rest string) {
 		text := "redis:" + rest
 		a, err := parseAddress(text, "redis")
@@ -96,7 +97,10 @@ func FuzzAddress(f *testing.F) {
 		if all, err := clientOptions([]address{a}, redis.ParseURL); err == nil {
 			require.Equal(t, a.String(), all[0].Addr)
 			host, _, _ := strings.Cut(a.url.Hostname(), "%") // a zone is escaped in text
-			require.Contains(t, text, host)
+			portOnly := host == "localhost" && (strings.Contains(text, "//:") || strings.Contains(text, "@:"))
+			if !portOnly {
+				require.Contains(t, text, host)
+			}
 		}
 	})
 }
