@@ -3,7 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 )
 
 // A findingJSON is a finding as -json prints it.
@@ -21,6 +23,11 @@ func check(o *options, _ arguments) error {
 	}
 	findings, err := locker.Check(context.Background())
 	o.servers.drain(locker)
+	// The advice on ACL rules repeats the prefix without quotes.
+	maskPrefix := strings.NewReplacer(o.servers.prefix, maskPassword(o.servers.prefix)).Replace
+	for i, f := range findings {
+		findings[i].Message = maskPrefix(f.Message)
+	}
 	switch {
 	case err != nil && len(findings) == 0:
 		// An empty list would look like success.
@@ -41,7 +48,7 @@ func check(o *options, _ arguments) error {
 	}
 	switch {
 	case err != nil:
-		return withStatus(statusNoRedis, o.servers.explain(err))
+		return withStatus(statusNoRedis, errors.New(maskPrefix(o.servers.explain(err).Error())))
 	case len(findings) > 0:
 		return withStatus(statusFindings, nil)
 	}

@@ -26,3 +26,16 @@ func TestCheck(t *testing.T) {
 	server.Do(t, "acl", "setuser", "default", "-@scripting")
 	expect(69, "NOPERM", "NOPERM")
 }
+
+// The advice on ACL rules repeats the prefix.
+func TestCheckMasksPasswordInPrefix(t *testing.T) {
+	t.Parallel()
+	server := redisserver.Start(t)
+	for _, rule := range []string{"-subscribe", "-@scripting"} {
+		server.Do(t, "acl", "setuser", "default", rule)
+		p := invoke(t, server.Addr(), "-prefix", "redis://:secret@"+server.Addr(), "check")
+		printed := p.out.String() + p.err.String()
+		require.NotContains(t, printed, "secret", rule)
+		require.Contains(t, printed, "redis://xxxxx@", rule)
+	}
+}

@@ -113,7 +113,7 @@ func execute(line []string) error {
 	case errors.Is(err, flag.ErrHelp):
 		return help(o, arguments{})
 	case err != nil:
-		return usageErrorf("%s; see redislock help", redact(err.Error()))
+		return usageErrorf("%s; see redislock help", redactFlagError(err))
 	case global.NArg() == 0:
 		return usageErrorf("a subcommand is missing: %s; see redislock help", nameList())
 	}
@@ -143,7 +143,7 @@ func (c *subcommand) execute(o *options, line []string) error {
 	case wantsHelp:
 		return help(o, arguments{positional: []string{c.name}})
 	case err != nil:
-		return usageErrorf("%s: %s; see redislock help %s", c.name, redact(err.Error()), c.name)
+		return usageErrorf("%s: %s; see redislock help %s", c.name, redactFlagError(err), c.name)
 	case n < c.minArgs, c.maxArgs >= 0 && n > c.maxArgs:
 		return usageErrorf("usage: %s", c.synopsis())
 	}

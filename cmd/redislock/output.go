@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"sync"
 	"unicode"
@@ -12,11 +11,11 @@ import (
 	"golang.org/x/term"
 )
 
-// warnf prints a message to standard error. The library's errors carry the same
-// prefix, which is printed only once.
+// warnf prints a message to standard error, masking passwords in quoted values.
+// The library's errors carry the same prefix, which is printed only once.
 func warnf(format string, args ...any) {
 	text := strings.ReplaceAll(fmt.Sprintf(format, args...), "redislock: ", "")
-	fmt.Fprintln(os.Stderr, "redislock: "+text)
+	fmt.Fprintln(os.Stderr, "redislock: "+maskQuoted(text))
 }
 
 // notices prints messages in order without blocking the caller, so that a full
@@ -67,9 +66,3 @@ func sanitize(text string) string {
 		return r
 	}, text)
 }
-
-var addressLike = regexp.MustCompile(`[^\s"]*(://|@|password=)(\S*[^\s"])?`)
-
-// redact hides anything that resembles an address in a message that repeats
-// arguments. A misplaced URL may contain a password.
-func redact(text string) string { return addressLike.ReplaceAllString(text, "<address>") }

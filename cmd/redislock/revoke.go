@@ -21,6 +21,7 @@ func revoke(o *options, args arguments) error {
 	if err != nil {
 		return o.revokeError(name, err)
 	}
+	name, had = maskPassword(name), maskInfo(had)
 	if had.Kept {
 		fmt.Printf("%q is free. It was kept after the end of %s.\n", name, holderName(had))
 		return nil
@@ -45,6 +46,7 @@ func breakLock(o *options, args arguments) error {
 	if err != nil {
 		return o.revokeError(name, err)
 	}
+	name, had = maskPassword(name), maskInfo(had)
 	fmt.Printf("%q is taken away from %s.\n", name, holder(had))
 	return nil
 }

@@ -91,9 +91,9 @@ func lookPath(line []string) (*exec.Cmd, error) {
 	case err == nil, errors.Is(err, exec.ErrDot): // a dot in PATH is the user's choice
 		return &exec.Cmd{Path: path, Args: line}, nil
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return nil, withStatus(statusNotFound, fmt.Errorf("%s: command not found", line[0]))
+		return nil, withStatus(statusNotFound, fmt.Errorf("%s: command not found", maskPassword(line[0])))
 	}
-	return nil, withStatus(statusNotExecutable, fmt.Errorf("%s: %w", line[0], errors.Unwrap(err)))
+	return nil, withStatus(statusNotExecutable, fmt.Errorf("%s: %w", maskPassword(line[0]), maskPath(errors.Unwrap(err))))
 }
 
 // defaultMetadata identifies this holder. It omits the command's arguments,

@@ -120,6 +120,7 @@ func lease(info redislock.Info) string {
 
 // summary describes a held lock in one sentence.
 func summary(info redislock.Info) string {
+	info = maskInfo(info)
 	if info.Kept {
 		return fmt.Sprintf("%q was released by %s, and is kept for another %s by its minimal hold",
 			info.Name, holderName(info), lease(info))

@@ -33,7 +33,7 @@ func (s *servers) loadCertificates() error {
 	if s.caCert != "" {
 		pem, err := os.ReadFile(s.caCert)
 		if err != nil {
-			return usageErrorf("-cacert: %w", err)
+			return usageErrorf("-cacert: %w", maskPath(err))
 		}
 		s.tls.RootCAs = x509.NewCertPool()
 		if !s.tls.RootCAs.AppendCertsFromPEM(pem) {
@@ -43,7 +43,7 @@ func (s *servers) loadCertificates() error {
 	if s.cert != "" {
 		pair, err := tls.LoadX509KeyPair(s.cert, cmp.Or(s.key, s.cert))
 		if err != nil {
-			return usageErrorf("-cert and -key: %w", err)
+			return usageErrorf("-cert and -key: %w", maskPath(err))
 		}
 		s.tls.Certificates = []tls.Certificate{pair}
 	}

@@ -59,7 +59,7 @@ func (t *liveTable) draw(infos []redislock.Info, err error, pause time.Duration)
 	}
 	lines := tableLines(infos, time.Now())
 	if err != nil {
-		lines = strings.Split(err.Error(), "\n")
+		lines = strings.Split(maskQuoted(err.Error()), "\n")
 	}
 	if room := height - 2; len(lines) > room && room > 0 {
 		lines = append(lines[:room-1], fmt.Sprintf("... and %d more", len(lines)-room+1))
