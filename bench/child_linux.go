@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// killWithParent has the kernel kill cmd if this process dies. The signal is
+// killWithParent makes the kernel kill cmd if this process dies. The signal is
 // tied to the forking thread, which lives as long as the process because no
 // goroutine here locks its thread.
 func killWithParent(cmd *exec.Cmd) {

@@ -49,7 +49,7 @@ func (r *runner) buildAgainst(ctx context.Context, checkout string) (string, err
 }
 
 // compare alternates between the base executable and this one on every row.
-// Ratios are taken within a round, where both saw the same machine.
+// Ratios are taken within a round, where both ran under the same load.
 func (r *runner) compare(ctx context.Context, w io.Writer, base string, selected []scenario) error {
 	fmt.Fprintln(w, "\nCells show base → this checkout. A speed above 1 means that this checkout is faster.")
 	columns := []metric{throughput, commands, serverTime, allocations}

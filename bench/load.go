@@ -100,7 +100,7 @@ func (l *load) openLoop(ctx context.Context) {
 	}
 }
 
-// call runs section under the lock. Reaching the spec's timeout is no error.
+// call runs section under the lock. Reaching the spec's timeout is not an error.
 func (l *load) call(ctx context.Context, names []string, section func()) error {
 	if l.locker.with != nil {
 		return l.locker.with(ctx, names[0], section)

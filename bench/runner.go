@@ -69,6 +69,7 @@ func (r *runner) interleave(ctx context.Context, trials []trial, rounds int) ([]
 			s.Network.Seed = uint64(round)
 			m, err := r.measure(ctx, binary, s)
 			if err == nil && s.Timeout > 0 {
+				// The baseline is the same load with patient callers: no timeout.
 				s.Timeout = 0
 				var patient sample
 				patient, err = r.measure(ctx, binary, s)
@@ -119,7 +120,7 @@ func (r *runner) measure(ctx context.Context, binary string, s spec) (_ sample, 
 		defer w.kill()
 		workers = append(workers, w)
 	}
-	if _, err := collect(workers); err != nil {
+	if _, err := collect(workers); err != nil { // wait until all are ready
 		return nil, err
 	}
 	for _, w := range workers {

@@ -22,6 +22,9 @@ const (
 
 // outcome classifies the result of an acquisition. A network timeout counts as
 // "error"; "timeout" means the caller's deadline.
+//
+// Keep outcome and reason in sync with redislockprom. The modules are versioned
+// separately, so they cannot safely share an internal package.
 func outcome(err error) string {
 	switch {
 	case err == nil:
@@ -53,7 +56,7 @@ func reason(e redislock.Event) string {
 		return "revoked"
 	}
 	switch {
-	case e.Err == nil, errors.Is(e.Err, redislock.ErrLost): // released through another handle
+	case e.Err == nil, errors.Is(e.Err, redislock.ErrLost): // ErrLost: released through another handle
 		return "released"
 	case errors.Is(e.Err, redislock.ErrDetached):
 		return "detached"

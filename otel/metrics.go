@@ -28,10 +28,8 @@ type metrics struct {
 	sets map[seriesKey]metric.MeasurementOption
 }
 
-const firstBucket, lastBucket = 0.001, 7200 // seconds
-
-// buckets range from a round trip to a job that takes hours.
-var buckets = []float64{firstBucket, 0.005, 0.025, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, lastBucket}
+// buckets, in seconds, range from a round trip to a job that takes hours.
+var buckets = []float64{0.001, 0.005, 0.025, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 7200}
 
 func newMetrics(c *config) *metrics {
 	meter := c.meters.Meter(Scope)
@@ -109,15 +107,15 @@ type seriesKey struct {
 // attrs returns the attribute set for a measurement. Sets are cached because
 // sorting the attributes costs more than recording the measurement.
 func (m *metrics) attrs(e redislock.Event, extra attribute.KeyValue) metric.MeasurementOption {
-	c := seriesKey{extra: extra}
+	key := seriesKey{extra: extra}
 	if m.label != nil && e.Kind != redislock.EventPolling { // polling events have no name
-		c.name = m.label(e.Name)
+		key.name = m.label(e.Name)
 	}
 	m.mu.RLock()
-	set := m.sets[c]
+	set := m.sets[key]
 	m.mu.RUnlock()
 	if set == nil {
-		set = m.add(c)
+		set = m.newSet(key)
 		if e.Kind == redislock.EventAcquired {
 			m.initLossCounters(e)
 		}
@@ -133,17 +131,18 @@ func (m *metrics) initLossCounters(e redislock.Event) {
 	}
 }
 
-func (m *metrics) add(c seriesKey) metric.MeasurementOption {
+// newSet builds and caches the attribute set for key.
+func (m *metrics) newSet(key seriesKey) metric.MeasurementOption {
 	all := slices.Clone(m.attributes)
-	if c.name != "" {
-		all = append(all, nameKey.String(validUTF8(c.name)))
+	if key.name != "" {
+		all = append(all, nameKey.String(validUTF8(key.name)))
 	}
-	if c.extra.Valid() {
-		all = append(all, c.extra)
+	if key.extra.Valid() {
+		all = append(all, key.extra)
 	}
 	set := metric.WithAttributeSet(attribute.NewSet(all...))
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.sets[c] = set
+	m.sets[key] = set
 	return set
 }

@@ -96,8 +96,7 @@ func TestAcquisitionOutcomes(t *testing.T) {
 	for want, call := range map[string]func(r *redislocktest.Redis, lk *redislock.Locker) error{
 		"acquired": func(_ *redislocktest.Redis, lk *redislock.Locker) error {
 			_, err := lk.TryAcquire(t.Context(), "free", ttl)
-			require.NoError(t, err)
-			return errors.New("none")
+			return err
 		},
 		"taken": func(_ *redislocktest.Redis, lk *redislock.Locker) error {
 			_, err := lk.TryAcquire(t.Context(), "taken", ttl)
@@ -129,7 +128,8 @@ func TestAcquisitionOutcomes(t *testing.T) {
 			c := NewCollector()
 			r := redislocktest.New(t, redislock.WithObserver(c.Observe))
 			r.Hold("taken")
-			require.Error(t, call(r, r.Locker()))
+			err := call(r, r.Locker())
+			require.Equal(t, want == "acquired", err == nil, "error: %v", err)
 			require.Contains(t, nonzeroSamples(t, c), fmt.Sprintf("redislock_acquisitions_total{outcome=%q} 1", want))
 		})
 	}

@@ -10,10 +10,8 @@ type options struct {
 	waitBuckets, holdBuckets []float64
 }
 
-const firstBucket, lastBucket = 0.001, 7200 // seconds
-
-// defaultBuckets range from a round trip to a job that takes hours.
-var defaultBuckets = []float64{firstBucket, 0.005, 0.025, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, lastBucket}
+// defaultBuckets, in seconds, range from a round trip to a job that takes hours.
+var defaultBuckets = []float64{0.001, 0.005, 0.025, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 7200}
 
 // WithNameLabel adds a "name" label to the metrics. The function f maps a lock
 // name to the label's value, such as "order:42" to "order". By default, or if f

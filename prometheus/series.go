@@ -3,6 +3,7 @@ package redislockprom
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,7 +24,7 @@ func newVectors(o options) vectors {
 		names = []string{"name"}
 	}
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, append(names[:len(names):len(names)], labels...))
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, slices.Concat(names, labels))
 	}
 	histogram := func(name, help string, buckets []float64) *prometheus.HistogramVec {
 		return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets}, names)
@@ -66,7 +67,7 @@ func (v *vectors) series(name ...string) *series {
 	counters := func(vector *prometheus.CounterVec, values ...string) map[string]prometheus.Counter {
 		all := make(map[string]prometheus.Counter)
 		for _, value := range values {
-			all[value] = vector.WithLabelValues(append(name[:len(name):len(name)], value)...)
+			all[value] = vector.WithLabelValues(append(slices.Clip(name), value)...)
 		}
 		return all
 	}
@@ -124,6 +125,9 @@ func (s *series) end(e redislock.Event, reason string) {
 
 // failureOutcome classifies a failed acquisition. A network timeout counts as
 // "error"; "timeout" means the caller's deadline.
+//
+// Keep failureOutcome and releaseReason in sync with redislockotel. The modules
+// are versioned separately, so they cannot safely share an internal package.
 func failureOutcome(err error) string {
 	switch {
 	case errors.Is(err, redislock.ErrNotAcquired): // check first: may also match a context error
@@ -146,7 +150,7 @@ func failureOutcome(err error) string {
 // releaseReason returns the reason label for a lock that its holder gave up.
 func releaseReason(err error) string {
 	switch {
-	case err == nil, errors.Is(err, redislock.ErrLost): // released through another handle
+	case err == nil, errors.Is(err, redislock.ErrLost): // ErrLost: released through another handle
 		return "released"
 	case errors.Is(err, redislock.ErrDetached):
 		return "detached"

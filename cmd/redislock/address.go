@@ -16,7 +16,7 @@ const defaultURL = "redis://localhost:6379"
 // An address is a validated URL with the scheme redis, rediss or unix.
 //
 // In a malformed address any part may be a password, so errors never quote the
-// input, nor the errors of net/url and go-redis, which do.
+// input. They do not wrap the errors of net/url and go-redis, which quote it.
 type address struct{ url *url.URL }
 
 // String returns the host and port, or the path of the socket.

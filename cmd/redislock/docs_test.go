@@ -12,17 +12,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// docBlock returns the first code block of docs/command.md that contains with.
-func docBlock(t *testing.T, with string) string {
+// docBlock returns the first code block of docs/command.md that contains substr.
+func docBlock(t *testing.T, substr string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/command.md")
 	require.NoError(t, err)
 	for _, block := range regexp.MustCompile("(?ms)^```(?:sh)?\n(.*?)^```").FindAllStringSubmatch(string(text), -1) {
-		if strings.Contains(block[1], with) {
+		if strings.Contains(block[1], substr) {
 			return block[1]
 		}
 	}
-	t.Fatalf("no block with %q", with)
+	t.Fatalf("no block with %q", substr)
 	return ""
 }
 

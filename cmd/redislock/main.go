@@ -36,7 +36,7 @@ func main() {
 // script after Ctrl-C only if the child died of the signal.
 func raiseInterrupt() {
 	ours, _ := unix.Getsid(0)
-	if parents, err := unix.Getsid(os.Getppid()); err != nil || parents != ours || os.Getpid() == 1 {
+	if parent, err := unix.Getsid(os.Getppid()); err != nil || parent != ours || os.Getpid() == 1 {
 		return
 	}
 	signal.Reset(unix.SIGINT)

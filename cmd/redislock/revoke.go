@@ -17,17 +17,17 @@ func revoke(o *options, args arguments) error {
 		return err
 	}
 	name := args.all()[0]
-	had, err := locker.Revoke(context.Background(), name)
+	previous, err := locker.Revoke(context.Background(), name)
 	if err != nil {
 		return o.revokeError(name, err)
 	}
-	name, had = maskPassword(name), maskInfo(had)
-	if had.Kept {
-		fmt.Printf("%q is free. It was kept after the end of %s.\n", name, holderName(had))
+	name, previous = maskPassword(name), maskInfo(previous)
+	if previous.Kept {
+		fmt.Printf("%q is free. It was kept after the end of %s.\n", name, holderName(previous))
 		return nil
 	}
 	fmt.Printf("%q is revoked. %s is told at its next renewal; the name is free then, or when the lease ends (%s).\n",
-		name, holder(had), lease(had))
+		name, holder(previous), lease(previous))
 	return nil
 }
 
@@ -42,12 +42,12 @@ func breakLock(o *options, args arguments) error {
 			return err
 		}
 	}
-	had, err := locker.Break(context.Background(), name)
+	previous, err := locker.Break(context.Background(), name)
 	if err != nil {
 		return o.revokeError(name, err)
 	}
-	name, had = maskPassword(name), maskInfo(had)
-	fmt.Printf("%q is taken away from %s.\n", name, holder(had))
+	name, previous = maskPassword(name), maskInfo(previous)
+	fmt.Printf("%q is taken away from %s.\n", name, holder(previous))
 	return nil
 }
 

@@ -217,9 +217,9 @@ func TestBackgroundJobReadsAfterFg(t *testing.T) {
 	s.waitFor("read typed")
 }
 
-// besideFlock runs test in an interactive bash, once with flock and once with
-// redislock. Run is the start of a command line that holds a lock.
-func besideFlock(t *testing.T, test func(t *testing.T, s *screen, run string, held func() bool)) {
+// compareWithFlock runs test in an interactive bash, once with flock and once
+// with redislock. Prefixing a command with run executes it under the lock.
+func compareWithFlock(t *testing.T, test func(t *testing.T, s *screen, run string, held func() bool)) {
 	t.Parallel()
 	for name, tool := range map[string]struct{ run, try string }{
 		"flock":     {"flock a", "flock -n -E 75 a true"},
@@ -241,7 +241,7 @@ func besideFlock(t *testing.T, test func(t *testing.T, s *screen, run string, he
 
 func TestPagerWorksAndLockIsKept(t *testing.T) {
 	requirePrograms(t, "less")
-	besideFlock(t, func(t *testing.T, s *screen, run string, held func() bool) {
+	compareWithFlock(t, func(t *testing.T, s *screen, run string, held func() bool) {
 		s.send(run + " awk 'BEGIN { for (;;) print \"line\", ++n }' | less; echo status $?\n")
 		s.waitFor("line 9")
 		time.Sleep(3500 * time.Millisecond) // longer than the lease
@@ -255,7 +255,7 @@ func TestPagerWorksAndLockIsKept(t *testing.T) {
 }
 
 func TestCtrlCReachesWholePipeline(t *testing.T) {
-	besideFlock(t, func(t *testing.T, s *screen, run string, _ func() bool) {
+	compareWithFlock(t, func(t *testing.T, s *screen, run string, _ func() bool) {
 		s.send(run + " ./signals >&2 | ./signals </dev/tty\n")
 		twice := func(text string) {
 			require.Eventually(t, func() bool { return strings.Count(s.out.String(), text) == 2 }, waitTimeout, tick, "%s", &s.out)
@@ -267,7 +267,7 @@ func TestCtrlCReachesWholePipeline(t *testing.T) {
 }
 
 func TestCtrlCAbortsCallingScript(t *testing.T) {
-	besideFlock(t, func(t *testing.T, s *screen, run string, held func() bool) {
+	compareWithFlock(t, func(t *testing.T, s *screen, run string, held func() bool) {
 		s.send("PS1='status $? '; bash -c '" + run + " sed s/^/ready,/; exit 7'\ngo\n")
 		s.waitFor("ready,go")
 		s.send("\x03")

@@ -36,7 +36,7 @@ func watch(o *options, args arguments) error {
 		case err == nil:
 			pause = watchPause(time.Since(start))
 		case first:
-			return err // later outages may pass
+			return err // only later failures are retried
 		}
 		if isTerminal(os.Stdout) {
 			table.draw(infos, err, pause)

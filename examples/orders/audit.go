@@ -19,27 +19,27 @@ type total struct{ Ordered, Charged money }
 
 // passed reports whether every order was charged exactly once and nothing else
 // was charged.
-func (v audit) passed() bool {
-	for _, t := range v.Totals {
+func (a audit) passed() bool {
+	for _, t := range a.Totals {
 		if t.Ordered != t.Charged {
 			return false
 		}
 	}
-	return v.Orders > 0 && v.Once == v.Orders && v.Charges == v.Orders
+	return a.Orders > 0 && a.Once == a.Orders && a.Charges == a.Orders
 }
 
 func (s *store) audit(ctx context.Context) (audit, error) {
-	var v audit
+	var a audit
 	err := s.db.QueryRowContext(ctx, `
 		SELECT count(*), coalesce(sum(times = 1), 0), coalesce(sum(times > 1), 0), coalesce(sum(times = 0), 0),
 			(SELECT count(*) FROM charges), (SELECT count(*) FROM refusals)
 		FROM (SELECT count(c.order_id) AS times FROM orders o LEFT JOIN charges c ON c.order_id = o.id GROUP BY o.id)`,
-	).Scan(&v.Orders, &v.Once, &v.More, &v.Never, &v.Charges, &v.Refusals)
+	).Scan(&a.Orders, &a.Once, &a.More, &a.Never, &a.Charges, &a.Refusals)
 	if err != nil {
 		return audit{}, fmt.Errorf("store: %w", err)
 	}
-	v.Totals, err = s.totals(ctx)
-	return v, err
+	a.Totals, err = s.totals(ctx)
+	return a, err
 }
 
 func (s *store) totals(ctx context.Context) ([]total, error) {

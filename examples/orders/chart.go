@@ -66,37 +66,37 @@ func (c chart) draw(out io.Writer, workers []string, jobs []job) {
 
 func (c chart) lane(worker string, jobs []job) []cell {
 	lane := make([]cell, c.width)
-	for _, t := range jobs {
+	for _, j := range jobs {
 		switch {
-		case t.worker != worker:
-		case t.order != c.order:
-			c.fill(lane, cellOtherOrder, t.requested, t.ended)
+		case j.worker != worker:
+		case j.order != c.order:
+			c.fill(lane, cellOtherOrder, j.requested, j.ended)
 		default:
-			c.fillJob(lane, t)
+			c.fillJob(lane, j)
 		}
 	}
 	return lane
 }
 
-func (c chart) fillJob(lane []cell, t job) {
-	if t.began.IsZero() {
-		c.fill(lane, cellWaiting, t.requested, t.ended)
+func (c chart) fillJob(lane []cell, j job) {
+	if j.began.IsZero() {
+		c.fill(lane, cellWaiting, j.requested, j.ended)
 		return
 	}
-	c.fill(lane, cellWaiting, t.requested, t.began)
-	c.fill(lane, t.workCell(), t.began, t.ended)
-	if !t.lost.IsZero() {
-		c.fill(lane, cellExpired, t.lost, t.ended)
+	c.fill(lane, cellWaiting, j.requested, j.began)
+	c.fill(lane, j.workCell(), j.began, j.ended)
+	if !j.lost.IsZero() {
+		c.fill(lane, cellExpired, j.lost, j.ended)
 	}
-	if mark, marked := marks[t.outcome]; marked {
-		c.fill(lane, mark, t.ended, t.ended)
+	if mark, marked := marks[j.outcome]; marked {
+		c.fill(lane, mark, j.ended, j.ended)
 	}
 }
 
 var marks = map[outcome]cell{charged: cellCharged, chargedAgain: cellDoubleCharged, refused: cellRefused}
 
-func (t job) workCell() cell {
-	if t.fence == 0 {
+func (j job) workCell() cell {
+	if j.fence == 0 {
 		return cellUnlocked
 	}
 	return cellLocked
@@ -114,7 +114,7 @@ func (c chart) column(at time.Time) int {
 	return min(c.width-1, max(0, int(share*float64(c.width))))
 }
 
-// paint colours whole runs rather than single cells.
+// paint colors whole runs rather than single cells.
 func (c chart) paint(lane []cell) string {
 	var b strings.Builder
 	for len(lane) > 0 {

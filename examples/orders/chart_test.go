@@ -43,7 +43,7 @@ func TestChartWithoutLock(t *testing.T) {
 	require.Contains(t, got, "# works without a lock   $ charges   X charges again")
 }
 
-func TestColoursAreOnlyForATerminal(t *testing.T) {
+func TestColorsAreOnlyForATerminal(t *testing.T) {
 	one := job{worker: "w1", order: "o", fence: 1, requested: at(0), began: at(0), ended: at(9.9), outcome: charged}
 	require.NotContains(t, render(style{}, one), "\x1b")
 	require.Contains(t, render(style{terminal: true}, one), "\x1b[32m███████████████████\x1b[0m\x1b[1;32m●\x1b[0m\n")

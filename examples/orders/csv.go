@@ -45,12 +45,12 @@ func readOrders(r io.Reader) ([]order, []badRow, error) {
 		}
 	}
 	if !p.sawHeader {
-		return nil, nil, errNoHeader(1)
+		return nil, nil, headerError(1)
 	}
 	return p.orders, p.bad, nil
 }
 
-func errNoHeader(line int) error {
+func headerError(line int) error {
 	return fmt.Errorf("line %d: want the header %s", line, strings.Join(columns, ","))
 }
 
@@ -62,23 +62,23 @@ type parser struct {
 	firstLine map[string]int // by order id
 }
 
-func (s *parser) add(line int, row string) error {
+func (p *parser) add(line int, row string) error {
 	if strings.TrimSpace(row) == "" {
 		return nil
 	}
 	fields, err := splitRow(row)
-	if !s.sawHeader {
+	if !p.sawHeader {
 		if err != nil || !isHeader(fields) {
-			return errNoHeader(line)
+			return headerError(line)
 		}
-		s.sawHeader = true
+		p.sawHeader = true
 		return nil
 	}
 	if err == nil {
-		err = s.addOrder(line, fields)
+		err = p.addOrder(line, fields)
 	}
 	if err != nil {
-		s.bad = append(s.bad, badRow{Line: line, Reason: err.Error()})
+		p.bad = append(p.bad, badRow{Line: line, Reason: err.Error()})
 	}
 	return nil
 }
@@ -117,16 +117,16 @@ func quoteError(err error) error {
 
 // addOrder parses and appends an order. It rejects a duplicate ID, since
 // accepting both rows could charge one order twice.
-func (s *parser) addOrder(line int, fields []string) error {
+func (p *parser) addOrder(line int, fields []string) error {
 	o, err := parseOrder(fields)
 	if err != nil {
 		return err
 	}
-	if first, seen := s.firstLine[o.ID]; seen {
+	if first, seen := p.firstLine[o.ID]; seen {
 		return fmt.Errorf("id %s was used on line %d", quote(o.ID), first)
 	}
-	s.firstLine[o.ID] = line
-	s.orders = append(s.orders, o)
+	p.firstLine[o.ID] = line
+	p.orders = append(p.orders, o)
 	return nil
 }
 

@@ -16,8 +16,8 @@ import (
 
 // config holds the command-line flags.
 type config struct {
-	redisAddr  string // "" for an embedded one
-	ordersFile string // "" for the shipped one
+	redisAddr  string // "" for an embedded Redis
+	ordersFile string // "" for sampleOrders
 	workers    int
 	ttl        time.Duration
 	unsafe     bool
@@ -31,7 +31,7 @@ type demo struct {
 	out         io.Writer
 	queue       *queue
 	store       *store
-	locks       *redislock.Locker // nil with -unsafe
+	locker      *redislock.Locker // nil with -unsafe
 	timeline    *timeline
 	paused      string // id of the order whose first worker is paused
 	pauseFor    time.Duration
@@ -48,7 +48,7 @@ type demo struct {
 // newDemo sets up a run. Timings derive from the TTL: a message is redelivered
 // before the lease expires, so that another worker has to wait for the lock,
 // and the pause lasts well past the expiry.
-func newDemo(c config, orders []order, db *store, locks *redislock.Locker, out io.Writer, style style) *demo {
+func newDemo(c config, orders []order, db *store, locker *redislock.Locker, out io.Writer, style style) *demo {
 	paused := orders[len(orders)/10].ID
 	d := &demo{
 		config:      c,
@@ -56,7 +56,7 @@ func newDemo(c config, orders []order, db *store, locks *redislock.Locker, out i
 		out:         out,
 		queue:       newQueue(withDuplicates(orders, paused, c.seed), c.ttl*3/4),
 		store:       db,
-		locks:       locks,
+		locker:      locker,
 		timeline:    newTimeline(out, style),
 		paused:      paused,
 		pauseFor:    3 * c.ttl,
@@ -118,21 +118,21 @@ func runDemo(ctx context.Context, c config, out io.Writer, style style) (audit, 
 		return audit{}, err
 	}
 	defer db.close()
-	locks, closeRedis, err := openLocks(ctx, c)
+	locker, closeRedis, err := openLocker(ctx, c)
 	if err != nil {
 		return audit{}, err
 	}
 	defer closeRedis()
 
-	d := newDemo(c, orders, db, locks, out, style)
+	d := newDemo(c, orders, db, locker, out, style)
 	d.printHeader(len(orders), bad)
 	runErr := d.run(ctx)
 	// Report what was charged even after an interrupt.
-	v, err := db.audit(context.WithoutCancel(ctx))
+	a, err := db.audit(context.WithoutCancel(ctx))
 	if err == nil {
-		d.printSummary(v, ctx.Err() != nil)
+		d.printSummary(a, ctx.Err() != nil)
 	}
-	return v, errors.Join(runErr, err)
+	return a, errors.Join(runErr, err)
 }
 
 func loadOrders(file string) ([]order, []badRow, error) {

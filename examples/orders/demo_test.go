@@ -32,46 +32,46 @@ type await struct {
 	seen chan struct{}
 }
 
-func (p *output) Write(b []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	defer p.wake()
-	return p.text.Write(b)
+func (o *output) Write(b []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	defer o.wake()
+	return o.text.Write(b)
 }
 
-func (p *output) wake() {
-	for i := len(p.waits) - 1; i >= 0; i-- {
-		if w := p.waits[i]; w.line.Match(p.text.Bytes()) {
+func (o *output) wake() {
+	for i := len(o.waits) - 1; i >= 0; i-- {
+		if w := o.waits[i]; w.line.Match(o.text.Bytes()) {
 			close(w.seen)
-			p.waits = append(p.waits[:i], p.waits[i+1:]...)
+			o.waits = append(o.waits[:i], o.waits[i+1:]...)
 		}
 	}
 }
 
 // await returns a channel that is closed once the output matches pattern.
-func (p *output) await(pattern string) <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (o *output) await(pattern string) <-chan struct{} {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	seen := make(chan struct{})
-	p.waits = append(p.waits, await{regexp.MustCompile(pattern), seen})
-	p.wake()
+	o.waits = append(o.waits, await{regexp.MustCompile(pattern), seen})
+	o.wake()
 	return seen
 }
 
-func (p *output) String() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.text.String()
+func (o *output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
 }
 
-func (p *output) requireMatch(t *testing.T, pattern string) {
+func (o *output) requireMatch(t *testing.T, pattern string) {
 	t.Helper()
-	require.Regexp(t, "(?m)"+pattern, p.String())
+	require.Regexp(t, "(?m)"+pattern, o.String())
 }
 
-func (p *output) requireNoMatch(t *testing.T, pattern string) {
+func (o *output) requireNoMatch(t *testing.T, pattern string) {
 	t.Helper()
-	require.NotRegexp(t, "(?m)"+pattern, p.String())
+	require.NotRegexp(t, "(?m)"+pattern, o.String())
 }
 
 // A fixture is a demo with its own miniredis.
@@ -87,14 +87,14 @@ func newFixture(t *testing.T, c config, orders []order) fixture {
 	m.ClockTTL(true)
 	require.NoError(t, m.Start())
 	t.Cleanup(m.Close)
-	var locks *redislock.Locker
+	var locker *redislock.Locker
 	if !c.unsafe {
 		client := redis.NewClient(&redis.Options{Addr: m.Addr(), MaxRetries: -1})
 		t.Cleanup(func() { client.Close() })
-		locks = newLocker(client)
+		locker = newLocker(client)
 	}
 	output := &output{}
-	d := newDemo(c, orders, newStore(t, orders), locks, output, style{})
+	d := newDemo(c, orders, newStore(t, orders), locker, output, style{})
 	d.authorize = func(ctx context.Context, _ order) error { return ctx.Err() }
 	d.backoffBase = time.Millisecond
 	return fixture{demo: d, output: output, redis: m}
@@ -119,10 +119,10 @@ func (r fixture) wakeAfter(pattern string) {
 func (r fixture) finish(t *testing.T) audit {
 	t.Helper()
 	require.NoError(t, r.run(t.Context()))
-	v, err := r.store.audit(t.Context())
+	got, err := r.store.audit(t.Context())
 	require.NoError(t, err)
-	r.printSummary(v, false)
-	return v
+	r.printSummary(got, false)
+	return got
 }
 
 // heldLocks returns the lock keys in Redis, excluding fence records.
@@ -145,9 +145,9 @@ const chargedLine = `(?m)w\d+  O-006  charged 1\.06 EUR$`
 func TestPausedWorkerIsRefusedAndEveryOrderChargedOnce(t *testing.T) {
 	r := newFixture(t, config{workers: 4, ttl: testTTL, seed: 1}, someOrders(60))
 	r.wakeAfter(chargedLine)
-	v := r.finish(t)
-	require.True(t, v.passed(), r.output)
-	require.Equal(t, 1, v.Refusals, r.output)
+	got := r.finish(t)
+	require.True(t, got.passed(), r.output)
+	require.Equal(t, 1, got.Refusals, r.output)
 
 	r.output.requireMatch(t, `w\d+  O-006  lock held.*, fence \d{16}$`)
 	r.output.requireMatch(t, `w\d+  O-006  PAUSED for 1.5s`)
@@ -173,11 +173,11 @@ func requireRefusedFenceIsOlder(t *testing.T, s *store) {
 func TestWithoutLockThePausedWorkerChargesAgain(t *testing.T) {
 	r := newFixture(t, config{workers: 4, ttl: testTTL, seed: 1, unsafe: true}, someOrders(60))
 	r.wakeAfter(chargedLine)
-	v := r.finish(t)
-	require.False(t, v.passed())
-	require.GreaterOrEqual(t, v.More, 1)
-	require.Zero(t, v.Never)
-	require.Equal(t, v.Orders, v.Once+v.More)
+	got := r.finish(t)
+	require.False(t, got.passed())
+	require.GreaterOrEqual(t, got.More, 1)
+	require.Zero(t, got.Never)
+	require.Equal(t, got.Orders, got.Once+got.More)
 
 	r.output.requireMatch(t, `w\d+  O-006  CHARGED AGAIN: 1\.06 EUR for the second time$`)
 	r.output.requireMatch(t, `^DOUBLE CHARGES: \d+ orders? (was|were) charged more than once, \d+ charges? too many\.$`)
@@ -190,8 +190,8 @@ func TestChargedOnceHoweverOftenDelivered(t *testing.T) {
 	r.wakeAfter(chargedLine)
 	r.queue = newQueue(withDuplicates(someOrders(60), r.paused, 7), 5*time.Millisecond)
 	r.authorize = func(ctx context.Context, _ order) error { return sleep(ctx, rand.N(3*time.Millisecond)) }
-	v := r.finish(t)
-	require.True(t, v.passed(), r.output)
+	got := r.finish(t)
+	require.True(t, got.passed(), r.output)
 	_, redelivered := r.queue.counts()
 	require.Positive(t, redelivered)
 }
@@ -200,9 +200,9 @@ func TestChargedOnceHoweverOftenDelivered(t *testing.T) {
 // must not charge again.
 func TestPauseWithSingleWorker(t *testing.T) {
 	r := newFixture(t, config{workers: 1, ttl: 50 * time.Millisecond, seed: 1}, someOrders(10))
-	v := r.finish(t)
-	require.True(t, v.passed(), r.output)
-	require.Zero(t, v.Refusals)
+	got := r.finish(t)
+	require.True(t, got.passed(), r.output)
+	require.Zero(t, got.Refusals)
 	r.output.requireMatch(t, `AWAKE .* cause matches ErrLost: true$`)
 	r.output.requireMatch(t, `WithLock returned ErrLost`)
 }
@@ -216,13 +216,13 @@ func TestInterruptionReleasesLocksAndLosesNothing(t *testing.T) {
 		cancel()
 	}()
 	require.NoError(t, r.run(ctx))
-	require.NotContains(t, r.heldLocks(), "orders-demo:lock:"+r.paused, "WithLock has released it when it returns")
+	require.NotContains(t, r.heldLocks(), "orders-demo:lock:"+r.paused, "WithLock must release the lock before it returns")
 	require.Eventually(t, func() bool { return len(r.heldLocks()) == 0 }, 10*time.Second, time.Millisecond,
 		"late grants must be released in the background")
-	v, err := r.store.audit(t.Context())
+	got, err := r.store.audit(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, v.Orders, v.Once+v.Never)
-	r.printSummary(v, true)
+	require.Equal(t, got.Orders, got.Once+got.Never)
+	r.printSummary(got, true)
 	r.output.requireMatch(t, `^INTERRUPTED: \d+ of 30 orders charged, 0 of them more than once; held locks are released\.$`)
 }
 
@@ -233,10 +233,10 @@ func TestRunGivesUpWhenRedisStaysBroken(t *testing.T) {
 	require.ErrorContains(t, err, "gives up after 8 failures in a row")
 	require.ErrorContains(t, err, "MISCONF no disk")
 	r.output.requireMatch(t, `w\d+  tries again after: .*MISCONF no disk$`)
-	v, err := r.store.audit(t.Context())
+	got, err := r.store.audit(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 10, v.Never)
-	r.printSummary(v, false)
+	require.Equal(t, 10, got.Never)
+	r.printSummary(got, false)
 	r.output.requireMatch(t, `^INCOMPLETE: 0 of 10 orders were charged\.$`)
 }
 
@@ -268,7 +268,7 @@ func TestPlainOutputIsNarrowAndHasNoEscapes(t *testing.T) {
 	output.requireMatch(t, `^OK: every order was charged exactly once \(300 of 300\)\.$`)
 }
 
-func TestColoursOnATerminal(t *testing.T) {
+func TestColorsOnATerminal(t *testing.T) {
 	r := newFixture(t, config{workers: 2, ttl: testTTL, seed: 1}, someOrders(10))
 	r.style = style{terminal: true}
 	r.timeline = newTimeline(r.output, r.style)
@@ -287,6 +287,6 @@ func TestLossLoggingIsLimited(t *testing.T) {
 		w.logLockError(delivery{order: o}, redislock.ErrNotHeld)
 	}
 	r.printSummary(audit{}, false)
-	require.Equal(t, 4, strings.Count(r.output.String(), "WithLock returned ErrNotHeld"), "three, and the paused order's")
+	require.Equal(t, 4, strings.Count(r.output.String(), "WithLock returned ErrNotHeld"), "the limit of three, plus the paused order")
 	r.output.requireMatch(t, `^9 more locks were lost by workers too slow for a lease of 500ms`)
 }

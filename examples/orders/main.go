@@ -49,12 +49,12 @@ func cli(ctx context.Context, args []string, stdout, stderr io.Writer, style sty
 		fmt.Fprintln(stderr, "orders:", err)
 		return 2
 	}
-	v, err := runDemo(ctx, c, stdout, style)
+	a, err := runDemo(ctx, c, stdout, style)
 	switch {
 	case err != nil:
 		fmt.Fprintln(stderr, "orders:", err)
 		return 1
-	case v.passed(), c.unsafe && ctx.Err() == nil:
+	case a.passed(), c.unsafe && ctx.Err() == nil:
 		return 0
 	}
 	return 1

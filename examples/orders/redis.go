@@ -12,9 +12,9 @@ import (
 	"github.com/redislock/redislock"
 )
 
-// openLocks connects to Redis. With -unsafe there is nothing to connect to, and
+// openLocker connects to Redis. With -unsafe there is nothing to connect to, and
 // it returns a nil Locker.
-func openLocks(ctx context.Context, c config) (*redislock.Locker, func(), error) {
+func openLocker(ctx context.Context, c config) (*redislock.Locker, func(), error) {
 	if c.unsafe {
 		return nil, func() {}, nil
 	}

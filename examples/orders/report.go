@@ -36,20 +36,20 @@ func (d *demo) where() string {
 }
 
 // printSummary prints the chart and the audit.
-func (d *demo) printSummary(v audit, interrupted bool) {
+func (d *demo) printSummary(a audit, interrupted bool) {
 	d.printf(plain, "\n")
 	jobs := d.timeline.all()
 	d.chart().draw(d.out, d.lanes(jobs), jobs)
 	d.printContended()
 	deliveries, redelivered := d.queue.counts()
 	d.printf(plain, "\n%s of %s: some sent twice by the producer, %d delivered again by the queue\n",
-		count(deliveries, "delivery", "deliveries"), count(v.Orders, "order", "orders"), redelivered)
+		count(deliveries, "delivery", "deliveries"), count(a.Orders, "order", "orders"), redelivered)
 	if lost := int(d.losses.Load()); lost > 0 {
 		d.printf(warn, "%s by workers too slow for a lease of %s; the orders were delivered again\n",
 			count(lost, "more lock was lost", "more locks were lost"), d.ttl)
 	}
-	d.printAudit(v)
-	d.printConclusion(v, interrupted)
+	d.printAudit(a)
+	d.printConclusion(a, interrupted)
 }
 
 // lanes returns the workers to chart. If there are many, it keeps only those
@@ -61,7 +61,7 @@ func (d *demo) lanes(jobs []job) []string {
 		return names
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
-		return !slices.ContainsFunc(jobs, func(t job) bool { return t.worker == name && t.order == d.paused })
+		return !slices.ContainsFunc(jobs, func(j job) bool { return j.worker == name && j.order == d.paused })
 	})
 }
 
@@ -84,8 +84,8 @@ func (d *demo) printContended() {
 	d.printf(plain, ":\n")
 	table := tabwriter.NewWriter(d.out, 0, 0, 2, ' ', 0)
 	for _, jobs := range contended {
-		for _, t := range jobs {
-			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\n", t.order, t.worker, d.span(t), d.formatOutcome(t))
+		for _, j := range jobs {
+			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\n", j.order, j.worker, d.span(j), d.formatOutcome(j))
 		}
 	}
 	table.Flush()
@@ -95,8 +95,8 @@ func (d *demo) printContended() {
 // paused order.
 func (d *demo) contended() [][]job {
 	byOrder := map[string][]job{}
-	for _, t := range d.timeline.all() {
-		byOrder[t.order] = append(byOrder[t.order], t)
+	for _, j := range d.timeline.all() {
+		byOrder[j.order] = append(byOrder[j.order], j)
 	}
 	delete(byOrder, d.paused)
 	var groups [][]job
@@ -121,20 +121,20 @@ func overlap(jobs []job) bool {
 	return false
 }
 
-func (d *demo) span(t job) string {
-	if t.began.IsZero() {
+func (d *demo) span(j job) string {
+	if j.began.IsZero() {
 		return "never had the lock\t"
 	}
 	since := func(at time.Time) float64 { return at.Sub(d.timeline.start).Seconds() }
-	span := fmt.Sprintf("%.3f-%.3f s", since(t.began), since(t.ended))
-	if t.fence == 0 {
+	span := fmt.Sprintf("%.3f-%.3f s", since(j.began), since(j.ended))
+	if j.fence == 0 {
 		return span
 	}
-	return fmt.Sprintf("%s  waited %s\tfence %s", span, ms(t.began.Sub(t.requested)), d.style.fence(t.fence))
+	return fmt.Sprintf("%s  waited %s\tfence %s", span, ms(j.began.Sub(j.requested)), d.style.fence(j.fence))
 }
 
-func (d *demo) formatOutcome(t job) string {
-	switch t.outcome {
+func (d *demo) formatOutcome(j job) string {
+	switch j.outcome {
 	case charged:
 		return d.style.paint(good, "charged")
 	case chargedAgain:
@@ -147,13 +147,13 @@ func (d *demo) formatOutcome(t job) string {
 	return "did not finish"
 }
 
-func (d *demo) printAudit(v audit) {
+func (d *demo) printAudit(a audit) {
 	d.printf(bold, "\nFrom the database\n")
-	d.printCount("charged exactly once", v.Once, plain)
-	d.printCount("charged more than once", v.More, bad)
-	d.printCount("never charged", v.Never, bad)
-	d.printCount("stale writes refused", v.Refusals, warn)
-	for _, t := range v.Totals {
+	d.printCount("charged exactly once", a.Once, plain)
+	d.printCount("charged more than once", a.More, bad)
+	d.printCount("never charged", a.Never, bad)
+	d.printCount("stale writes refused", a.Refusals, warn)
+	for _, t := range a.Totals {
 		tone := plain
 		if t.Ordered != t.Charged {
 			tone = bad
@@ -169,18 +169,18 @@ func (d *demo) printCount(what string, n int, tone tone) {
 	d.printf(tone, "  %-24s%6d\n", what, n)
 }
 
-func (d *demo) printConclusion(v audit, interrupted bool) {
+func (d *demo) printConclusion(a audit, interrupted bool) {
 	switch {
-	case v.passed():
-		d.printf(success, "OK: every order was charged exactly once (%d of %d).\n", v.Once, v.Orders)
+	case a.passed():
+		d.printf(success, "OK: every order was charged exactly once (%d of %d).\n", a.Once, a.Orders)
 	case interrupted:
 		d.printf(warn, "INTERRUPTED: %d of %d orders charged, %d of them more than once; held locks are released.\n",
-			v.Once+v.More, v.Orders, v.More)
-	case v.More > 0:
+			a.Once+a.More, a.Orders, a.More)
+	case a.More > 0:
 		d.printf(bad, "DOUBLE CHARGES: %s more than once, %s too many.\n",
-			count(v.More, "order was charged", "orders were charged"), count(v.Charges-v.Once-v.More, "charge", "charges"))
+			count(a.More, "order was charged", "orders were charged"), count(a.Charges-a.Once-a.More, "charge", "charges"))
 	default:
-		d.printf(bad, "INCOMPLETE: %d of %d orders were charged.\n", v.Once, v.Orders)
+		d.printf(bad, "INCOMPLETE: %d of %d orders were charged.\n", a.Once, a.Orders)
 	}
 }
 

@@ -52,9 +52,9 @@ func TestOnlyANewerFenceMayCharge(t *testing.T) {
 		require.ErrorIs(t, s.charge(t.Context(), o, "w1", step.fence), step.want, "fence %d", step.fence)
 	}
 	require.Equal(t, []int64{10, 11, 1 << 62}, s.fences(t, "a"))
-	v, err := s.audit(t.Context())
+	got, err := s.audit(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 3, v.Refusals)
+	require.Equal(t, 3, got.Refusals)
 }
 
 // Otherwise an old holder could write between a newer holder's read and write,
@@ -85,7 +85,7 @@ func TestFencesArePerOrder(t *testing.T) {
 	require.NoError(t, s.charge(t.Context(), b, "w1", 5))
 }
 
-func TestConcurrentChargesAreBookedInFenceOrder(t *testing.T) {
+func TestConcurrentChargesAreRecordedInFenceOrder(t *testing.T) {
 	const writers = 64
 	o := eur("a", "Ann", 100)
 	s := newStore(t, []order{o})
@@ -112,7 +112,7 @@ func TestConcurrentChargesAreBookedInFenceOrder(t *testing.T) {
 	require.Equal(t, writers, len(fences)+refused)
 }
 
-func TestCancelledChargeBooksNothing(t *testing.T) {
+func TestCanceledChargeRecordsNothing(t *testing.T) {
 	o := eur("a", "Ann", 100)
 	s := newStore(t, []order{o})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -137,10 +137,10 @@ func TestAuditMatchesDatabase(t *testing.T) {
 	s := newStore(t, []order{a, b, c})
 	check := func(want audit, passed bool) {
 		t.Helper()
-		v, err := s.audit(t.Context())
+		got, err := s.audit(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, want, v)
-		require.Equal(t, passed, v.passed())
+		require.Equal(t, want, got)
+		require.Equal(t, passed, got.passed())
 	}
 	totals := func(eur, jpy int64) []total {
 		return []total{
@@ -159,7 +159,7 @@ func TestAuditMatchesDatabase(t *testing.T) {
 }
 
 func TestEmptyAuditFails(t *testing.T) {
-	v, err := newStore(t, nil).audit(t.Context())
+	got, err := newStore(t, nil).audit(t.Context())
 	require.NoError(t, err)
-	require.False(t, v.passed())
+	require.False(t, got.passed())
 }

@@ -34,43 +34,43 @@ type job struct {
 	outcome       outcome
 }
 
-func (t *job) recordGrant(lock *redislock.Lock) {
-	t.began, t.fence = time.Now(), lock.Fence()
+func (j *job) recordGrant(lock *redislock.Lock) {
+	j.began, j.fence = time.Now(), lock.Fence()
 }
 
-func (t *job) recordLoss(lock *redislock.Lock) {
+func (j *job) recordLoss(lock *redislock.Lock) {
 	if lock.Err() != nil {
-		t.lost = lock.Until()
+		j.lost = lock.Until()
 	}
 }
 
 // waited describes the wait for the lock, or returns "" if it was negligible.
-func (t *job) waited() string {
-	if wait := t.began.Sub(t.requested); wait >= 10*time.Millisecond {
+func (j *job) waited() string {
+	if wait := j.began.Sub(j.requested); wait >= 10*time.Millisecond {
 		return " after waiting " + ms(wait)
 	}
 	return ""
 }
 
 // recordRead records the outcome of a read and returns err unchanged.
-func (t *job) recordRead(isCharged bool, err error) error {
+func (j *job) recordRead(isCharged bool, err error) error {
 	switch {
 	case errors.Is(err, errStale):
-		t.outcome = refused
+		j.outcome = refused
 	case isCharged:
-		t.outcome = foundCharged
+		j.outcome = foundCharged
 	}
 	return err
 }
 
-func (t *job) recordWrite(times int, err error) error {
+func (j *job) recordWrite(times int, err error) error {
 	switch {
 	case errors.Is(err, errStale):
-		t.outcome = refused
+		j.outcome = refused
 	case err == nil && times > 1:
-		t.outcome = chargedAgain
+		j.outcome = chargedAgain
 	case err == nil:
-		t.outcome = charged
+		j.outcome = charged
 	}
 	return err
 }
@@ -107,11 +107,11 @@ func (tl *timeline) begin(worker, order string) *job {
 	return &job{worker: worker, order: order, requested: time.Now()}
 }
 
-func (tl *timeline) end(t *job) {
-	t.ended = time.Now()
+func (tl *timeline) end(j *job) {
+	j.ended = time.Now()
 	tl.mu.Lock()
 	defer tl.mu.Unlock()
-	tl.jobs = append(tl.jobs, *t)
+	tl.jobs = append(tl.jobs, *j)
 }
 
 // all returns the finished jobs.

@@ -32,13 +32,13 @@ func (w *worker) run(ctx context.Context) error {
 }
 
 func (w *worker) process(ctx context.Context, d delivery) error {
-	t := w.timeline.begin(w.name, d.order.ID)
-	defer w.timeline.end(t)
-	if w.locks == nil {
-		return w.chargeUnlocked(ctx, d, t)
+	j := w.timeline.begin(w.name, d.order.ID)
+	defer w.timeline.end(j)
+	if w.locker == nil {
+		return w.chargeUnlocked(ctx, d, j)
 	}
 	w.logHolder(ctx, d)
-	return w.chargeLocked(ctx, d, t)
+	return w.chargeLocked(ctx, d, j)
 }
 
 // settle acknowledges a successful delivery and requeues a failed one.
@@ -96,26 +96,26 @@ func (w *worker) backOff(ctx context.Context, err error) error {
 	return nil
 }
 
-func (w *worker) chargeLocked(ctx context.Context, d delivery, t *job) error {
+func (w *worker) chargeLocked(ctx context.Context, d delivery, j *job) error {
 	opts := []redislock.AcquireOption{redislock.WithMetadata(w.name)}
 	if w.isPaused(d) {
 		// The watchdog of a paused process is paused with it.
 		opts = append(opts, redislock.WithoutWatchdog())
 	}
-	return w.locks.WithLock(ctx, d.order.ID, w.ttl, func(held context.Context, lock *redislock.Lock) error {
-		t.recordGrant(lock)
-		defer t.recordLoss(lock)
-		w.logf(d, good, "lock held%s, fence %s", t.waited(), w.style.fence(lock.Fence()))
-		return w.chargeHeld(ctx, held, d, lock, t)
+	return w.locker.WithLock(ctx, d.order.ID, w.ttl, func(held context.Context, lock *redislock.Lock) error {
+		j.recordGrant(lock)
+		defer j.recordLoss(lock)
+		w.logf(d, good, "lock held%s, fence %s", j.waited(), w.style.fence(lock.Fence()))
+		return w.chargeHeld(ctx, held, d, lock, j)
 	}, opts...)
 }
 
 // chargeHeld reads, authorizes and charges an order under the lock. ctx is the
 // run's context and held is the lock's; only the paused worker needs both.
-func (w *worker) chargeHeld(ctx, held context.Context, d delivery, lock *redislock.Lock, t *job) error {
+func (w *worker) chargeHeld(ctx, held context.Context, d delivery, lock *redislock.Lock, j *job) error {
 	charged, err := w.store.fencedRead(held, d.order.ID, lock.Fence())
 	if err != nil || charged {
-		return t.recordRead(charged, err)
+		return j.recordRead(charged, err)
 	}
 	if err := w.authorize(held, d.order); err != nil {
 		return err
@@ -131,16 +131,16 @@ func (w *worker) chargeHeld(ctx, held context.Context, d delivery, lock *redislo
 	}
 	err = w.store.charge(held, d.order, w.name, lock.Fence())
 	w.logWrite(d, lock, err)
-	return t.recordWrite(1, err)
+	return j.recordWrite(1, err)
 }
 
 // chargeUnlocked charges an order without a lock. If two workers read before
 // either writes, both charge.
-func (w *worker) chargeUnlocked(ctx context.Context, d delivery, t *job) error {
-	t.began = t.requested
+func (w *worker) chargeUnlocked(ctx context.Context, d delivery, j *job) error {
+	j.began = j.requested
 	charged, err := w.store.charged(ctx, d.order.ID)
 	if err != nil || charged {
-		return t.recordRead(charged, err)
+		return j.recordRead(charged, err)
 	}
 	w.logf(d, plain, "finds it not charged yet")
 	if err := w.authorize(ctx, d.order); err != nil {
@@ -158,7 +158,7 @@ func (w *worker) chargeUnlocked(ctx context.Context, d delivery, t *job) error {
 	} else if err == nil {
 		w.logf(d, good, "charged %s", d.order.Amount)
 	}
-	return t.recordWrite(times, err)
+	return j.recordWrite(times, err)
 }
 
 // pause simulates a process stopped by garbage collection, suspension or CPU
@@ -176,7 +176,7 @@ func (w *worker) logHolder(ctx context.Context, d delivery) {
 		return
 	}
 	holder := ""
-	if info, err := w.locks.Inspect(ctx, d.order.ID); err == nil && info.Held {
+	if info, err := w.locker.Inspect(ctx, d.order.ID); err == nil && info.Held {
 		holder = fmt.Sprintf("; %s holds the lock for another %s: waits", info.Metadata, ms(info.TTL))
 	}
 	w.logf(d, plain, "delivered again%s", holder)

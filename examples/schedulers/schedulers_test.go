@@ -27,8 +27,9 @@ func startGocron(t *testing.T, opt gocron.SchedulerOption) gocron.Scheduler {
 	return s
 }
 
-// hosts start a scheduler whose jobs begin with a delay.
-var hosts = map[string]func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job){
+// schedulers maps each library to a function that schedules job to start late
+// by delay.
+var schedulers = map[string]func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job){
 	"gocron": func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job) {
 		late := gocron.WithEventListeners(gocron.BeforeJobRuns(func(uuid.UUID, string) { time.Sleep(delay) }))
 		_, err := AddToGocron(startGocron(t, gocron.WithGlobalJobOptions(late)), lk, job)
@@ -46,7 +47,7 @@ var hosts = map[string]func(t *testing.T, lk *redislock.Locker, delay time.Durat
 }
 
 func TestEachTickCompletesOnce(t *testing.T) {
-	for name, start := range hosts {
+	for name, start := range schedulers {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := redislocktest.New(t)

@@ -111,8 +111,8 @@ func (g *guard) start() error {
 	if err != nil {
 		return err
 	}
-	// Leave only now that the command has inherited the session. A new process
-	// group would not do: the kernel would take the guard for a job-control
+	// Leave the session now that the command has inherited it. A new process
+	// group is not enough: the kernel would treat the guard as a job-control
 	// shell, and let Ctrl-Z stop a group that no shell can continue.
 	_, _ = unix.Setsid() // fails only for a group leader
 	g.tree.command = pid

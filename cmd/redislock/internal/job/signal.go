@@ -41,7 +41,7 @@ func catchSignals() <-chan os.Signal {
 // witnessWait is how long the witness waits for its copy of a signal.
 const witnessWait = 50 * time.Millisecond
 
-// runWitness answers, for each signal that the supervisor received, whether the
+// runWitness reports, for each signal that the supervisor received, whether the
 // witness received it too. If so, it went to the process group and forwarding
 // would deliver it twice; many programs skip their cleanup on a second Ctrl-C.
 // A handler cannot tell on its own whether a signal was sent to its group.
