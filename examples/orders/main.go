@@ -93,6 +93,8 @@ func (c config) check(rest []string) error {
 		return fmt.Errorf("-workers %d: want 1 to 64", c.workers)
 	case c.ttl < 50*time.Millisecond || c.ttl > time.Minute:
 		return fmt.Errorf("-ttl %s: want 50ms to 1m", c.ttl)
+	case strings.ContainsAny(c.redisAddr, "/@"): // may contain a password
+		return errors.New("-redis: want host:port, not a URL")
 	case c.redisAddr != "":
 		if _, port, err := net.SplitHostPort(c.redisAddr); err != nil || port == "" {
 			return fmt.Errorf("-redis %q: want host:port", c.redisAddr)

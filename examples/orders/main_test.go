@@ -44,6 +44,13 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
+func TestRedisURLIsRejectedWithoutEcho(t *testing.T) {
+	for _, url := range []string{"redis://:secret@host:6379", "redis://secret@host", "secret@host:6379"} {
+		_, err := parseFlags([]string{"-redis", url}, new(output))
+		require.EqualError(t, err, "-redis: want host:port, not a URL", url)
+	}
+}
+
 func TestUnreachableRedisFailsFast(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
