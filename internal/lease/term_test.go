@@ -224,6 +224,56 @@ func TestRenewals(t *testing.T) {
 	})
 }
 
+// No sequence of later events may make a superseded renewal count again.
+func TestSupersededRenewalStaysIgnored(t *testing.T) {
+	events := map[string]func(*Term){
+		"shortened": func(term *Term) { term.Shorten(time.Minute) },
+		"extended":  func(term *Term) { term.Extended(time.Now(), time.Minute) },
+		"renewed":   func(term *Term) { term.Renewed(term.BeginRenewal(), time.Now(), nil) },
+	}
+	for first := range events {
+		for second := range events {
+			term := start(t, new(Clocks), time.Hour)
+			r := term.BeginRenewal()
+			events[first](term)
+			events[second](term)
+			until := term.Until()
+			term.Renewed(r, time.Now().Add(time.Second), nil)
+			require.Equal(t, until, term.Until(), "%s, then %s", first, second)
+		}
+	}
+}
+
+func TestSlowExtensionKeepsOnlyALaterRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for ttl, want := range map[time.Duration]time.Duration{
+			time.Minute: time.Minute - Margin(time.Minute),
+			time.Hour:   time.Hour - Margin(time.Hour) - time.Second,
+		} {
+			term, sent := start(t, new(Clocks), time.Minute), time.Now()
+			require.False(t, term.Shorten(ttl))
+			time.Sleep(time.Second)
+			term.Renewed(term.BeginRenewal(), time.Now(), nil)
+			require.True(t, term.Extended(sent, ttl))
+			require.Equal(t, want, term.Remaining(), ttl)
+		}
+	})
+}
+
+func TestTermIsExpiredAtUntil(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		term := start(t, new(Clocks), time.Minute)
+		var causes []error
+		term.OnEnd(func(cause error) { causes = append(causes, cause) })
+		time.Sleep(time.Until(term.Until()) - 1)
+		require.False(t, term.Expired())
+		time.Sleep(1)
+		require.True(t, term.Expired())
+		synctest.Wait()
+		require.Equal(t, []error{errExpired}, causes)
+	})
+}
+
 // Timers stop during a suspension, so a tick must end expired terms and rearm
 // the timers of the rest. The test uses real time because a synctest bubble has
 // no monotonic clock.
@@ -478,4 +528,29 @@ func TestClockNoiseDoesNotAccumulate(t *testing.T) {
 	require.Greater(t, term.Remaining(), 50*time.Second)
 	machine.Suspend(time.Minute)
 	require.True(t, term.Expired(), "small steps must accumulate")
+}
+
+func TestOnlyLastingClockDifferencesAreJumps(t *testing.T) {
+	for name, c := range map[string]struct {
+		readings []time.Duration // offsets of the wall clock; the last one persists
+		jumps    int64
+	}{
+		"within the resolution": {[]time.Duration{-resolution}, 0},
+		"set back":              {[]time.Duration{-resolution - 1}, 1},
+		"suspended":             {[]time.Duration{resolution + 1}, 1},
+		"preempted reading":     {[]time.Duration{-time.Second, 0}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			begin := time.Now()
+			clocks := &Clocks{marks: []mark{{at: begin}}, Now: func() time.Time {
+				offset := c.readings[0]
+				if len(c.readings) > 1 {
+					c.readings = c.readings[1:]
+				}
+				return clocktest.ShiftWall(begin, offset)
+			}}
+			clocks.compare()
+			require.Equal(t, c.jumps, clocks.Jumps())
+		})
+	}
 }

@@ -42,3 +42,18 @@ func TestPrefixIsPartOfKey(t *testing.T) {
 		}
 	}
 }
+
+func TestInvalidNames(t *testing.T) {
+	plain, bare, cluster := protocol.Naming{Prefix: "lock:"}, protocol.Naming{}, protocol.Naming{Prefix: "lock:", Clustered: true}
+	for naming, names := range map[protocol.Naming]map[string]bool{
+		plain:             {"": false, "{t}:fence": false, "{t}:queue": false, "a:fence": true, "a}b": true},
+		bare:              {"{x}": false, "{x}:fence": false, "{}x}:fence": false, "{x}y": true, "y{x}": true, "{}:fence": true, "x}:fence": true, "{x:fence": true},
+		cluster:           {"a}b": false, "{}x": false, "a{b}": true, "a": true},
+		{Prefix: "{app}"}: {":fence": true, "a:fence": false, "long name}": true},
+	} {
+		for name, valid := range names {
+			_, err := naming.KeysFor(name)
+			require.Equal(t, valid, err == nil, "%+v, %q", naming, name)
+		}
+	}
+}

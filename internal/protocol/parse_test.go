@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"errors"
 	"math"
 	"strconv"
 	"strings"
@@ -13,19 +14,11 @@ import (
 )
 
 func TestParseInspect(t *testing.T) {
-	for reply, want := range map[string]InspectReply{
+	checkParser(t, ParseInspect, map[string]InspectReply{
 		"-2 0 0 0 0 ":                    {Left: -2},
 		"5 7 7 0 3 a b":                  {Left: 5, Fence: 7, Granted: 7, Value: "a b"},
 		"-1 7 7 3 1 x 0  3 0 1 0  2 \n ": {Left: -1, Fence: 7, Granted: 7, Queue: 3, Value: "x", Waiting: []string{"", "0 1", "", "\n "}},
-	} {
-		got, err := ParseInspect(reply)
-		require.NoError(t, err, "%q", reply)
-		require.Equal(t, want, got, "%q", reply)
-	}
-	for _, reply := range []string{"", "1", "1 2 2 3", "1 2 2 3 4", "1 2 2 3 4 abc", "1 2 2 3 -1 a", "a 2 2 3 1 x", "1 2 2 3 1 xy", "1 2 2 3 x"} {
-		_, err := ParseInspect(reply)
-		require.Error(t, err, "%q", reply)
-	}
+	}, "", "1", "1 2 2 3", "1 2 2 3 4", "1 2 2 3 4 abc", "1 2 2 3 -1 a", "a 2 2 3 1 x", "1 2 2 3 1 xy", "1 2 2 3 x")
 }
 
 func TestParseValue(t *testing.T) {
@@ -44,6 +37,115 @@ func TestParseValue(t *testing.T) {
 	} {
 		require.Equal(t, want, ParseValue(value), "%q", value)
 		require.Equal(t, want == Value{Token: value} && value != "", IsToken(value), "%q", value)
+	}
+}
+
+// checkParser checks that parse accepts the valid replies and rejects the others.
+func checkParser[R any](t *testing.T, parse func(string) (R, error), valid map[string]R, invalid ...string) {
+	t.Helper()
+	for reply, want := range valid {
+		got, err := parse(reply)
+		require.NoError(t, err, "%q", reply)
+		require.Equal(t, want, got, "%q", reply)
+	}
+	for _, reply := range invalid {
+		got, err := parse(reply)
+		require.Error(t, err, "%q", reply)
+		require.Zero(t, got, "%q", reply)
+	}
+}
+
+func TestParseAcquire(t *testing.T) {
+	checkParser(t, ParseAcquire, map[string]AcquireReply{
+		"7":              {Acquired: true, Fence: 7, Server: 7},
+		"7 5":            {Acquired: true, Fence: 7, Server: 5},
+		"7 5 2":          {Acquired: true, Fence: 7, Server: 5, Holders: 2},
+		"0 9 5 1 7  pod": {Left: 9 * time.Millisecond, Server: 5, Queued: true, Named: true, Fence: 7, Value: " pod"},
+		"0 -1 5 0 0":     {Left: -time.Millisecond, Server: 5, Named: true},
+		"0 -3 5 0 0 ":    {Server: 5, Revoked: true},
+	}, "", "0", "-7 5", "7 x", "7 5 2 1", "0 9 5 1")
+}
+
+func TestParseExtend(t *testing.T) {
+	checkParser(t, ParseExtend, map[string]ExtendReply{
+		transport.ReplyDone: {Held: true},
+		"1 7":               {Held: true, Fence: 7},
+		"2 7 pod 3":         {Held: true, Shared: true, Fence: 7, Metadata: "pod 3"},
+		"0":                 {},
+		"0 1 7":             {Free: true, Record: "7"},
+		"0 2":               {Revoked: true},
+	}, "", "1", "1 x", "3 7")
+}
+
+func TestParseRelease(t *testing.T) {
+	checkParser(t, ParseRelease, map[string]ReleaseReply{
+		"0":              {},
+		"2":              {Revoked: true},
+		"1 1 7 5 2":      {Found: true, Next: NextGranted, Fence: 7, Server: 5, Holders: 2},
+		"1 2 9 5 7  pod": {Found: true, Next: NextQueued, Left: 9 * time.Millisecond, Server: 5, Fence: 7, Value: " pod"},
+		"2 3 9 5 7 ":     {Revoked: true, Next: NextPassed, Left: 9 * time.Millisecond, Server: 5, Fence: 7},
+	}, "", "1", "1 1 0", "1 2 9 5", "3 1 7 5")
+}
+
+func TestParseDone(t *testing.T) {
+	checkParser(t, ParseDone, map[string]bool{"0": false, "1": true}, "", "2")
+}
+
+func TestSharedSummary(t *testing.T) {
+	for value, want := range map[string]int{
+		"shared:1:9": 1, "shared:3:9 pod": 3, "revoked:shared:3:9": 3,
+		"tok": 0, "shared:3": 0, "shared:0:9": 0, "shared:x:9": 0, "shared:3:x": 0, "shared:99999999999999999999:9": 0,
+	} {
+		holders, longest := ParseValue(value).Shared()
+		require.Equal(t, want, holders, value)
+		require.Equal(t, time.Duration(min(want, 1))*9*time.Millisecond, longest, value)
+	}
+}
+
+func TestHolderOfValue(t *testing.T) {
+	for value, want := range map[string]struct{ lastToken, identity, target string }{
+		"tok pod":         {"tok", "tok", "tok pod"},
+		"kept:tok pod":    {"tok", "kept:tok", "tok pod"},
+		"revoked:tok pod": {"tok", "revoked:tok", "tok pod"},
+		"roll:5:2":        {"", "roll:5:2", "roll:5:2"},
+		"shared:3:9 pod":  {"", "shared:", "shared:7"},
+	} {
+		r := InspectReply{Granted: 7, Value: value}
+		require.Equal(t, want.lastToken, ParseValue(value).LastToken(), value)
+		require.Equal(t, want.identity, Identity(value), value)
+		require.Equal(t, want.target, r.Target(), value)
+		require.Equal(t, value == "tok pod", r.HeldBy("tok"), value)
+		require.Equal(t, value == "revoked:tok pod", r.RevokedFrom("tok"), value)
+		require.False(t, r.RevokedFrom("other"), value)
+	}
+}
+
+func TestRemovable(t *testing.T) {
+	require.True(t, InspectReply{Left: 9, Value: "tok"}.Removable())
+	require.True(t, InspectReply{Left: -1, Value: "roll:5:2"}.Removable())
+	require.False(t, InspectReply{Left: 9, Value: "roll:5:2"}.Removable())
+	require.False(t, InspectReply{Left: -2}.Removable())
+}
+
+func TestLeftBy(t *testing.T) {
+	for _, c := range []struct {
+		script, reply string
+		err           error
+		want          bool
+	}{
+		{"acquire", "7 5", nil, true},
+		{"acquire", "0 9 5 1 7 ", nil, true},
+		{"acquire", "0 9 5 0 7 ", nil, false},
+		{"acquire", "0 -3 5 0 0 ", nil, true},
+		{"acquire", "garbled", nil, true},
+		{"acquire", "", transport.ErrNotReplicated, true},
+		{"acquire", "", errors.New("OOM"), false},
+		{"release", "1 1 7 5", nil, true},
+		{"release", "0", nil, false},
+	} {
+		request := transport.Request{Script: &transport.Script{Name: c.script}}
+		left, _ := LeftBy(&transport.Call{Request: request, Reply: c.reply, Err: c.err})
+		require.Equal(t, c.want, left, "%+v", c)
 	}
 }
 

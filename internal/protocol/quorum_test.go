@@ -25,6 +25,13 @@ func TestParseVoteRoundTrip(t *testing.T) {
 	}
 }
 
+func TestParseVoteWithoutRival(t *testing.T) {
+	checkParser(t, ParseVote, map[string]Vote{
+		"@0 0 - 7 5":           {AcquireReply: AcquireReply{Acquired: true, Fence: 7, Server: 5}},
+		"@0 0 turn 0 0 5 0 0 ": {AcquireReply: AcquireReply{Server: 5, Named: true}, Reserved: true},
+	}, "@x 0 - 7 5", "@0 0 - x")
+}
+
 func FuzzParseVote(f *testing.F) {
 	for _, seed := range []string{"", "@", "5 5", "@0 0 - 5 5 1", "@2 40 turn 0 100 5 0 0 roll:", "@-1 -1 - 0 -3 5 0 0 "} {
 		f.Add(seed)
