@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -12,5 +13,16 @@ import (
 func TestMain(m *testing.M) {
 	redisserver.SetDefaultParallelism(12)
 	redisserver.WatchStalls()
-	goleak.VerifyTestMain(m, goleak.IgnoreCurrent())
+	goleak.VerifyTestMain(awaitRedial{m}, goleak.IgnoreCurrent())
+}
+
+// awaitRedial lets go-redis finish after the tests. A pool whose server has died
+// notices Close only after a one-second sleep, longer than goleak waits.
+type awaitRedial struct{ *testing.M }
+
+func (m awaitRedial) Run() int {
+	before := goleak.IgnoreCurrent()
+	code := m.M.Run()
+	eventually(2*time.Second, func() bool { return goleak.Find(before) == nil })
+	return code
 }
