@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -27,6 +28,9 @@ func main() {
 	addr := flag.String("redis", "", "Redis address (default embedded)")
 	name := flag.String("replica", "", "run one replica with this name until a signal or the end of standard input")
 	flag.Parse()
+	if strings.ContainsAny(*addr, "/@") { // a dial error would print its password
+		log.Fatal("-redis: want host:port, not a URL")
+	}
 	if *addr == "" {
 		server := miniredis.NewMiniRedis()
 		server.ClockTTL(true) // expire keys in real time
