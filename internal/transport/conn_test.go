@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -66,4 +67,15 @@ func TestSendReturnsAtTimeoutOrContextEnd(t *testing.T) {
 			send(t, conn, other, time.Minute, end, context.Canceled)
 		})
 	}
+}
+
+func TestReadReportsCauseOfCancellation(t *testing.T) {
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cause := errors.New("shutting down")
+	_, err := Read(ctx, NewConn(silentEngine{}), time.Minute, func(context.Context) (int, error) {
+		cancel(cause)
+		return 0, context.Canceled
+	})
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, err, cause)
 }

@@ -57,10 +57,13 @@ func Read[T any](ctx context.Context, conn Conn, limit time.Duration, f func(con
 			conn.RefreshTopology("")
 			err = bounded.Err()
 		}
-		if IsContextError(err) && ctx.Err() == nil {
-			err = NoReply(limit)
+		switch {
+		case !IsContextError(err):
+			return false, err
+		case ctx.Err() != nil:
+			return false, ContextError(ctx)
 		}
-		return false, err
+		return false, NoReply(limit)
 	})
 	return result, WithContextError(ctx, err)
 }
