@@ -101,6 +101,38 @@ func TestFleetSharedContentionStarvesNoOne(t *testing.T) {
 	}
 }
 
+// The last release has no queue on a quorum, and takes a free lock again at once.
+func TestFleetBusyLastReleaseStarvesNoReader(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
+		reader, old := startWorker(t, current, servers...), startWorker(t, lastRelease, servers...)
+		var sections atomic.Int64
+		var writing, stop atomic.Bool
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer stop.Store(true)
+		for range 2 {
+			writers.Go(func() {
+				for !stop.Load() && !t.Failed() {
+					var fence int64
+					assert.NoError(t, old.call("Acquire", "", &fence))
+					writing.Store(true)
+					sections.Add(1)
+					time.Sleep(tick)
+					writing.Store(false)
+					assert.NoError(t, old.call("Release", fence, nil))
+				}
+			})
+		}
+		for range 5 {
+			before := sections.Load()
+			require.Eventually(t, func() bool { return sections.Load() > before }, timeout, tick)
+			fence := reader.acquireBy("AcquireShared", "")
+			assert.False(t, writing.Load())
+			reader.release(fence)
+		}
+	})
+}
+
 // The order is not checked: an old script has the waiters register again after
 // the hold, and passes over one that a busy machine delays by 50 ms.
 func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
