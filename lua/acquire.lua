@@ -47,7 +47,7 @@ local own = {
 }
 
 -- Replies for a token that holds the lock key. A shared request shares the lock,
--- also one that a format 2 script granted, and lets in the waiters that fit.
+-- even if a format 2 script granted it, and admits the waiters that fit.
 local function granted(fence, err)
   if err or not limit then return err or fence .. at end
   if not join(own, 0, fence) then
@@ -107,7 +107,7 @@ current = current or ''
 -- extension. It does rewrite an equal one, to give WAIT something to wait for.
 local state, shared_left = standing(current, token)
 if state == 'revoked' then
-  -- The marker stays: this may be a late request of a holder that is at work.
+  -- The marker stays: this may be a late request from a holder still at work.
   return '0 -3' .. at .. ' 0 0 '
 elseif shared_left then
   follow_longest_lease()

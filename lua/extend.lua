@@ -39,7 +39,7 @@ if shared_left then
   follow_longest_lease()
   if mode ~= 'grow' or shared_left < tonumber(ttl) then set_lease(token, ttl) end
   if mode == 'set' and tonumber(ttl) < shared_left then
-    -- This tells the first waiter of the shorter lease.
+    -- This tells the first waiter about the shorter lease.
     -- include: serve
     serve(count_holders(), retention)
   end

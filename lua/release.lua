@@ -37,7 +37,7 @@ withdraw(ticket)
 local state, shared = standing(current, token)
 local found = state == 'held' and 1 or '2'
 
--- While other shared holders remain, a released place or a withdrawn ticket may
+-- While other shared holders remain, a released permit or a withdrawn ticket may
 -- let waiters in.
 local since, revoked = shared_since(current)
 if since and KEYS[4] then

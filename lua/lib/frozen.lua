@@ -1,10 +1,10 @@
--- Finding frozen waiters of a semaphore. A permit that expires may have been
--- granted to one, and granting to the next would cost another lease. roll.lua cannot
--- help, because it empties the queue, which the other holders are still serving.
+-- Skipping the frozen waiters of a semaphore. An expired permit may have been
+-- granted to a frozen waiter, and each further one would waste another lease.
+-- roll.lua does not apply: it empties the queue, which other holders still serve.
 --
--- Instead the waiters are asked to retry, and those that have not within roll_window
--- ms lose their tickets. A late one gets its place back with its next attempt. The
--- record of the expired holder keeps the state: "roll:deadline[ silent token]...".
+-- Instead the waiters are asked to retry within roll_window ms or lose their
+-- tickets. A late waiter regains its place with its next attempt. Meanwhile the
+-- expired holder's record lists the silent ones: "roll:deadline[ token]...".
 
 -- include: roll
 -- include: serve
@@ -27,8 +27,9 @@ local function ping_waiters(caller)
   return table.concat(words, ' ')
 end
 
--- Counts the caller's request as its response. It returns the ms that the others
--- have left to respond, or nil if the queue can be served now.
+-- Starts or continues the check if a permit has expired, counting the caller as
+-- responsive. It returns the ms that the others have left to respond, or nil if
+-- the queue can be served now.
 local function drop_frozen(caller, holders)
   local lease, expired = lease_at(0)
   if lease > 0 then return nil end

@@ -36,7 +36,7 @@ local function announce_lease(rank, left)
   end
 end
 
--- Tells the waiters of a hold that ends in left ms.
+-- Tells the waiters that a minimum hold ends in left ms.
 local function announce_hold(left)
   local text = first_waiter()
   if not text then return end

@@ -16,9 +16,9 @@ end
 
 local skew
 
--- Returns the time in ms that the scores count from. The set may have migrated
--- from a server with another clock. Migration preserves its TTL, which equals the
--- longest lease, so the two reveal the skew. Call this before changing the set.
+-- Returns the current time in ms by the clock that wrote the scores, which may be
+-- another server's. Migration preserves the set's TTL, so the gap between its
+-- expiry and its highest score is the skew. Call this before changing the set.
 local function lease_clock()
   if not skew then
     local left = redis.call('PTTL', KEYS[4])
@@ -73,7 +73,7 @@ local function remove_holder(token)
 end
 
 local function add_holder(token, metadata, ttl, fence)
-  -- Fail now without the permission, or the lock would later look lost.
+  -- If ZSCORE is denied, fail now. Otherwise the lock would later look lost.
   lease_of(token)
   redis.call('HSET', KEYS[5], token, fence .. metadata)
   local ok, err = pcall(set_lease, token, ttl)

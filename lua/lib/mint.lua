@@ -8,8 +8,8 @@ local function fence_in(record)
 end
 
 -- Records and returns the next fence, max(last + 1, now), or returns nil and an
--- error reply. The clock keeps fences growing when the record is lost, and the
--- record does when the clock steps back.
+-- error reply. The clock keeps fences growing if the record is lost, and the
+-- record keeps them growing if the clock steps back.
 local function mint_fence(retention)
   local fence = now()
   local record = redis.pcall('SET', KEYS[2], fence, 'PX', retention, 'GET')

@@ -5,9 +5,12 @@
 --   token ttl 0n m inbox limit[ metadata]   shared; a limit of 0 is none
 --   token ttl n inbox[ metadata]            exclusive, format 1
 --
--- n and m are the lengths of the prefix and the name. They locate the prefix
--- from the end of the key, because a client hook may prepend its own prefix to
--- keys but not to channels. Format 2 scripts read a shared ticket as exclusive.
+-- ttl is in ms. n and m are the lengths of the prefix and the name. They locate
+-- the prefix from the end of the key, because a client hook may prepend its own
+-- prefix to keys but not to channels.
+--
+-- Format 1 is that of release 6e5f13f, and format 2 that of 2080a2c, whose
+-- scripts read a shared ticket as exclusive.
 
 -- include: errors
 
@@ -46,7 +49,7 @@ local function push(ticket, grant)
   return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 0')))
 end
 
--- Queues a ticket at place, unless it has one, and reports whether it is queued.
+-- Queues a ticket at place, unless it is queued already, and reports success.
 local function enqueue(text, place, lifetime)
   if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) then return false end
   redis.pcall('PEXPIRE', KEYS[3], lifetime)

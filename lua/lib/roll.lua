@@ -36,7 +36,7 @@ local function start_roll(expected)
 end
 
 -- Reports whether value marks a re-registration that is complete. If one is still
--- running, the first few waiters also get the ms after which to come and end it.
+-- running, the first few waiters also get the ms after which to retry and end it.
 local function roll_state(value)
   local deadline, expected = string.match(value, '^roll:(%d+):(%d+)$')
   if not deadline then return false end

@@ -1,5 +1,5 @@
 -- Taking turns on a node of a quorum. A node never grants its vote to an absent
--- waiter. It calls the first one, and refuses later ones until that one has come.
+-- waiter. It wakes the first one, and refuses the others until that one retries.
 -- The order only ever withholds votes, so exclusion does not depend on it.
 --
 -- KEYS[6] holds the tickets, scored by a place that is the same on every node.
@@ -9,7 +9,7 @@
 -- include: queue
 -- include: standing
 
--- The last argument is how many ms a waiter has to answer a call.
+-- The last argument is how many ms a woken waiter has to retry.
 local grace = tonumber(table.remove(ARGV))
 
 -- Clients that poll cannot queue, and a refused poll leaves no trace. So a name
@@ -26,10 +26,10 @@ local writer_window = 750
 --   paused      the end of the current pause
 --   outsiders   the end of outsider_memory
 --   writer      the end of writer_window
---   deadline    the end of the called waiter's grace
---   called      its token
+--   deadline    the end of the woken waiter's grace
+--   woken       its token
 --   record      the fence record, if the lock was left free
-local fields = {'due', 'paused', 'outsiders', 'writer', 'deadline', 'called', 'record'}
+local fields = {'due', 'paused', 'outsiders', 'writer', 'deadline', 'woken', 'record'}
 local turn = {}
 for _, field in ipairs(fields) do turn[field] = '0' end
 
@@ -76,7 +76,7 @@ end
 
 -- An uncontended name has neither key, and skips everything here.
 local active = redis.pcall('EXISTS', KEYS[6], KEYS[7]) ~= 0
--- Set when waiters may have become eligible without a call.
+-- Set when waiters may have become eligible without being woken.
 local unannounced = false
 
 if active then
@@ -98,7 +98,7 @@ local function leave(text)
 end
 
 -- Moves a ticket to place, or to the back if that is '0'. It returns the place,
--- or nil if the ticket cannot be queued or called.
+-- or nil if the ticket cannot be queued or woken.
 local function take_place(text, place, lifetime)
   local ticket = parse_ticket(text)
   if not ticket or not is_live(ticket) then return nil end
@@ -118,14 +118,14 @@ local function grace_left()
 end
 
 -- Returns the tickets up to the first exclusive one. It drops waiters that are dead
--- or have ignored a call; their next attempt restores their place.
+-- or have ignored a wakeup; their next attempt restores their place.
 local function front()
   local tickets = {}
   for _ = 1, 256 do
     local text = redis.pcall('ZRANGE', KEYS[6], #tickets, #tickets)[1]
     if not text then break end
     local ticket = parse_ticket(text)
-    if ticket and is_live(ticket) and (ticket.token ~= turn.called or grace_left()) then
+    if ticket and is_live(ticket) and (ticket.token ~= turn.woken or grace_left()) then
       tickets[#tickets + 1] = ticket
       if not ticket.limit then break end
     else
@@ -142,31 +142,31 @@ local function admits(value, shared)
   return not value or shared and since and not revoked
 end
 
--- Calls the first waiter, and the readers that can join it. A waiter that is the
--- caller needs no call, and a reader is never in another reader's way. Without
--- these exceptions, a free node beside a held majority would call in circles.
-local function call_waiters(tickets, caller)
+-- Wakes the first waiter and the readers that can join it, unless that waiter is
+-- the caller or both are readers. Without these exceptions, a free node beside a
+-- held majority would wake its waiters in an endless loop.
+local function wake_waiters(tickets, caller)
   local first = tickets[1]
-  local needless = first.token == turn.called or first.token == caller.token or first.limit and caller.shared
+  local needless = first.token == turn.woken or first.token == caller.token or first.limit and caller.shared
   if needless and not unannounced then return end
   for _, ticket in ipairs(tickets) do
     if ticket.token ~= caller.token and (ticket == first or ticket.limit) then push(ticket) end
   end
   if first.token ~= caller.token then
-    turn.called, turn.deadline = first.token, after(grace + (time_to(turn.paused, long_pause.length) or 0))
+    turn.woken, turn.deadline = first.token, after(grace + (time_to(turn.paused, long_pause.length) or 0))
   end
 end
 
--- Ends every script: calls the waiters that can vote now and stores turn. It
--- returns the first waiter. caller.more says that another one is about to come.
+-- Ends every script: wakes the waiters that can vote now and stores turn. It
+-- returns the first waiter. caller.more says that another is about to try.
 local function advance(caller)
   if not active and not caller.more then return nil end
   local value, tickets = lock_value(), front()
   local first = tickets[1]
   if first and admits(value, first.limit) then
-    call_waiters(tickets, caller)
+    wake_waiters(tickets, caller)
   else
-    turn.called = '0'
+    turn.woken = '0'
     if first then add_proxy(first) end
   end
 

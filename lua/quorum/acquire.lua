@@ -27,7 +27,7 @@ local function reserved(value)
   local pause = time_to(turn.paused, long_pause.length)
   for _, ahead in ipairs(front()) do
     if ahead.token == token then break end
-    if not (shared and ahead.limit) then return ahead.token == turn.called and grace_left() or grace + (pause or 0) end
+    if not (shared and ahead.limit) then return ahead.token == turn.woken and grace_left() or grace + (pause or 0) end
   end
   return pause
 end
@@ -42,7 +42,7 @@ local function distinct_fence()
   return fence
 end
 
-if turn.called == token then turn.called = '0' end
+if turn.woken == token then turn.woken = '0' end
 local queued = active and take_place(ticket, place, lifetime)
 local wait = active and reserved(lock_value())
 local rival = '-'

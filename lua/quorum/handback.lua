@@ -1,6 +1,5 @@
--- Returns a vote that won no majority. The token's next attempt raises its fence
--- above the bound before it counts this node, so a late request cannot take that
--- vote away.
+-- Gives back a vote that won no majority. A late handback cannot undo the token's
+-- next attempt, which raises its fence above the bound before counting this node.
 --
 -- Keys: those of acquire.lua and turns.lua.
 -- Reply: "1" if the vote was returned, or "0".
