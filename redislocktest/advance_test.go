@@ -15,7 +15,7 @@ import (
 
 func TestAdvance(t *testing.T) {
 	const ttl = time.Minute
-	watchdog, down := redislock.WithWatchdog(), true
+	watchdog := redislock.WithWatchdog()
 	for name, c := range map[string]struct {
 		opts []redislock.AcquireOption
 		down bool
@@ -25,7 +25,7 @@ func TestAdvance(t *testing.T) {
 		"lease ages":              {by: 20 * time.Second, left: 40 * time.Second},
 		"lease ends":              {by: ttl},
 		"watchdog renews":         {opts: []redislock.AcquireOption{watchdog}, by: 1000 * ttl, left: ttl},
-		"outage":                  {opts: []redislock.AcquireOption{watchdog}, down: down, by: ttl},
+		"outage":                  {opts: []redislock.AcquireOption{watchdog}, down: true, by: ttl},
 		"long after maximum hold": {opts: []redislock.AcquireOption{watchdog, redislock.WithMaxHold(10 * ttl)}, by: 11 * ttl},
 		"before maximum hold":     {opts: []redislock.AcquireOption{watchdog, redislock.WithMaxHold(10 * ttl)}, by: 9 * ttl, left: ttl},
 		"just after maximum hold": {opts: []redislock.AcquireOption{watchdog, redislock.WithMaxHold(10 * ttl)}, by: 10*ttl + 20*time.Second, left: 40 * time.Second},
@@ -48,10 +48,10 @@ func TestAdvance(t *testing.T) {
 				}
 				require.NoError(t, lock.Err())
 				require.InDelta(t, c.left, time.Until(lock.Until()), float64(soon), "local lease")
-				there, err := lock.TTL(t.Context())
+				remote, err := lock.TTL(t.Context())
 				require.NoError(t, err)
-				require.InDelta(t, c.left, there, float64(soon), "lease in Redis")
-				require.Greater(t, there, time.Until(lock.Until()))
+				require.InDelta(t, c.left, remote, float64(soon), "lease in Redis")
+				require.Greater(t, remote, time.Until(lock.Until()))
 				info, err := r.Locker().Inspect(t.Context(), "a")
 				require.NoError(t, err)
 				if len(r.Clients()) == 1 {

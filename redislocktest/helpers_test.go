@@ -101,8 +101,8 @@ func requireLost(t *testing.T, lock *redislock.Lock) {
 	require.ErrorIs(t, lock.Release(context.Background()), redislock.ErrNotHeld)
 }
 
-// A trial is a test that is expected to fail.
-type trial struct {
+// A fakeT records a failure instead of failing the test.
+type fakeT struct {
 	testing.TB
 
 	mu       sync.Mutex
@@ -110,35 +110,35 @@ type trial struct {
 	failure  string
 }
 
-func (t *trial) Helper() {}
+func (t *fakeT) Helper() {}
 
-func (t *trial) Cleanup(f func()) {
+func (t *fakeT) Cleanup(f func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cleanups = append(t.cleanups, f)
 }
 
-func (t *trial) Fatalf(format string, args ...any) {
+func (t *fakeT) Fatalf(format string, args ...any) {
 	t.mu.Lock()
 	t.failure = fmt.Sprintf(format, args...)
 	t.mu.Unlock()
 	runtime.Goexit()
 }
 
-// failureOf runs test as a trial and returns its failure message.
+// failureOf runs test with a fakeT and returns its failure message.
 func failureOf(t *testing.T, test func(r *redislocktest.Redis), opts ...redislock.Option) string {
 	t.Helper()
-	tried := &trial{TB: t}
+	fake := &fakeT{TB: t}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		defer func() {
-			for _, f := range tried.cleanups {
+			for _, f := range fake.cleanups {
 				f()
 			}
 		}()
-		test(redislocktest.New(tried, opts...))
+		test(redislocktest.New(fake, opts...))
 	}()
 	<-ended
-	return strings.TrimSpace(tried.failure)
+	return strings.TrimSpace(fake.failure)
 }

@@ -122,8 +122,8 @@ func inBubble() (in bool) {
 func (r *Redis) Locker() *redislock.Locker { return r.locker }
 
 // Client returns a client for a program that creates its own Locker or keeps
-// other data in Redis. On a quorum, it is that of the first server. It is closed
-// with the test, and nothing listens on the address in its options.
+// other data in Redis. On a quorum, it connects to the first server. It is closed
+// when the test ends, and nothing listens on the address in its options.
 func (r *Redis) Client() *redis.Client { return r.servers[0].client }
 
 // Clients returns a client for each server, to pass to [redislock.NewQuorum].

@@ -41,7 +41,7 @@ func (q *Queue) attemptFailed(w *Waiter, r Reply, now time.Time) error {
 	callerSpecific := transport.MaybeCollateral(r.Err)
 	failedAlone := callerSpecific && w.unbatched
 	w.unbatched = callerSpecific && (q.contended || w.tries == transport.MaxAttempts-1)
-	// A shared waiter may have got a place, which it must not occupy unawares.
+	// A shared waiter keeps trying: its failed attempt may have taken a permit.
 	if q.contended && q.head != w && (!w.Shared || w == q.failures.probe) {
 		w.park()
 		return nil

@@ -23,7 +23,7 @@ func FuzzPushes(f *testing.F) {
 	}
 	f.Add("t 0 -92233720367700000", int64(59), int64(1_000_000_061))
 	began := time.Now()
-	f.Fuzz(func(t *testing.T, payload string, server, here int64) {
+	f.Fuzz(func(t *testing.T, payload string, server, waited int64) {
 		token, g, ok := ParseGrant(payload)
 		if !ok {
 			return
@@ -40,14 +40,14 @@ func FuzzPushes(f *testing.F) {
 
 		// Limit the wait to a century and the server clock to after 1970.
 		r := registration{began, max(server, 0)}
-		passed := time.Duration(max(here, 0)) % (100 * 365 * 24 * time.Hour)
+		passed := time.Duration(max(waited, 0)) % (100 * 365 * 24 * time.Hour)
 		arrived := began.Add(passed)
 		require.False(t, anchorOf(g, r, arrived).After(arrived))
 		if r.server == 0 || !plausible(g, r, arrived) {
 			return
 		}
 		granted := new(big.Int).Sub(big.NewInt(g.Server), big.NewInt(r.server))
-		require.Positive(t, granted.Sign(), "granted before it was asked for")
+		require.Positive(t, granted.Sign(), "granted before the registration")
 		granted.Mul(granted, big.NewInt(int64(time.Microsecond)))
 		require.LessOrEqual(t, granted.Cmp(big.NewInt(int64(passed+lease.Margin(passed)))), 0, "granted in the future")
 		require.GreaterOrEqual(t, g.Fence, g.Server)

@@ -21,8 +21,8 @@ func TestGrantAnchor(t *testing.T) {
 	}{
 		"granted while waiting":                 {registration{sent, registered}, registered + 3_000_000, 3100 * time.Millisecond, 2997 * time.Millisecond},
 		"never later than the arrival":          {registration{sent, registered}, registered + 3_000_000, 2 * time.Second, 2 * time.Second},
-		"delayed on its source":                 {registration{sent, registered}, registered + 1_000_000, time.Minute, 999 * time.Millisecond},
-		"registration not answered yet":         {registration{sent, 0}, registered + 3_000_000, 3100 * time.Millisecond, 0},
+		"delayed in transit":                    {registration{sent, registered}, registered + 1_000_000, time.Minute, 999 * time.Millisecond},
+		"registration has no reply yet":         {registration{sent, 0}, registered + 3_000_000, 3100 * time.Millisecond, 0},
 		"the server's clock was set back since": {registration{sent, registered}, registered - 1, time.Second, 0},
 	} {
 		got := anchorOf(Grant{Server: c.granted}, c.r, sent.Add(c.arrived))

@@ -45,8 +45,8 @@ func (in *Inbox) isLive() bool {
 	return in.live.Load() || live > len(in.members)/2
 }
 
-// forward calls f for the members of a quorum's inbox, and reports whether in
-// is one.
+// forward calls f for each member of a quorum's inbox. It returns false for any
+// other inbox.
 func (in *Inbox) forward(f func(member *Inbox)) bool {
 	for _, member := range in.members {
 		f(member)

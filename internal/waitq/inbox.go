@@ -264,8 +264,8 @@ func (in *Inbox) ended(listener int, err error) (d time.Duration, again, replace
 	}
 	if in.shortLived > 1 && again && !replacing {
 		in.problem = fmt.Errorf("the subscription does not last: %w", err)
-		// Polls would not warn: tickets get queued whenever the inbox is up,
-		// even though many pushes are lost.
+		// Warn here, because Inbox.Polls will not: tickets are queued whenever
+		// the inbox is up, even though many pushes are lost.
 		if time.Since(in.flapped) >= warnUnsubscribedAfter {
 			in.warnPolling()
 		}

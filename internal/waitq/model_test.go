@@ -547,10 +547,10 @@ func (m *model) endHandoff(s *world, t token, r messageState, failed bool) {
 }
 
 // endHandoffAfterExit handles a handoff whose waiter has left.
-func (m *model) endHandoffAfterExit(s *world, t token, concerned bool) {
+func (m *model) endHandoffAfterExit(s *world, t token, mayExist bool) {
 	w := &s.w[t]
 	switch {
-	case !concerned || m.flaws.handoffIgnoresExit:
+	case !mayExist || m.flaws.handoffIgnoresExit:
 	case w.phase == left || w.phase == undecided:
 		w.toCleanUp = true
 		w.toConfirm = w.toConfirm || m.inFlight(s, t)
@@ -568,9 +568,9 @@ func (m *model) pushed(s *world, q messageState) {
 	if !w.registered.none() {
 		// A late grant implies an old registration, unless the ticket was
 		// registered again after the grant.
-		younger := w.registered.server != 0 && q.n <= s.w[q.tok].regN
-		w.registered.sent = d.at(q.late && !younger)
-		if m.flaws.stalePush && younger {
+		newer := w.registered.server != 0 && q.n <= s.w[q.tok].regN
+		w.registered.sent = d.at(q.late && !newer)
+		if m.flaws.stalePush && newer {
 			w.registered.server = 0
 		}
 	}
@@ -601,10 +601,10 @@ func (m *model) endAttempt(s *world, r messageState, err error) {
 	default:
 		a.Granted, a.Queued = r.res == granted, r.res == inQueue
 	}
-	over := d.queue.endAttempt(d.waiter(r.tok), a, d.now)
+	fatal := d.queue.endAttempt(d.waiter(r.tok), a, d.now)
 	d.placed = r.place
 	d.done(s)
-	if a.Granted || over != nil {
+	if a.Granted || fatal != nil {
 		m.leave(s, r.tok, a.Granted)
 	}
 }
@@ -1125,7 +1125,7 @@ func (m *model) apply(s world, e event) world {
 		s.budget.cancels--
 		m.cancel(&s, t)
 	default:
-		m.applyMore(&s, e)
+		m.applyEnvironment(&s, e)
 	}
 	for t := token(1); int(t) <= m.tokens(); t++ {
 		m.settle(&s, t)
@@ -1137,7 +1137,8 @@ func (m *model) apply(s world, e event) world {
 	return s
 }
 
-func (m *model) applyMore(s *world, e event) {
+// applyEnvironment applies lapses, faults and inbox events.
+func (m *model) applyEnvironment(s *world, e event) {
 	t, p := token(e.i), int(e.i)
 	in := &s.procs[min(p, maxProcs-1)]
 	switch e.op {
@@ -1415,7 +1416,7 @@ func (m *model) explore(limit int) (states int, broken verdict, trace string) {
 				if !m.busy(&s) && m.waits(&s) {
 					if end, ok := m.runToEnd(s); !ok {
 						v := max(end.broken, wakeUp)
-						return len(x.steps), v, x.trace(id) + "   left to itself from here: " + m.describeState(&end)
+						return len(x.steps), v, x.trace(id) + "   final state without further faults: " + m.describeState(&end)
 					}
 				}
 				nextLevel, nextIDs = append(nextLevel, s), append(nextIDs, id)
@@ -1469,7 +1470,7 @@ func (m *model) describe(s *world, e event) string {
 	}
 	return m.name(token(e.i)) + " " + map[op]string{
 		opCleanUp: "sends a cleanup release", opTake: "takes its grant", opFinish: "looks for a grant after leaving", opAttempt: "attempts", opPoll: "polls",
-		opRelease: "releases", opJoin: "joins", opCancel: "is CANCELLED", opLapse: "outlives its validity",
+		opRelease: "releases", opJoin: "joins", opCancel: "is CANCELED", opLapse: "outlives its validity",
 		opOverdue: "'s grant is overdue",
 	}[e.op]
 }
@@ -1478,7 +1479,7 @@ func (m *model) describeMessage(q messageState) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of %s", [...]string{"", "attempt", "reply", "release", "release reply", "push"}[q.kind], m.name(q.tok))
 	if q.cleanup {
-		b.WriteString(" (undo)")
+		b.WriteString(" (cleanup)")
 	}
 	if q.next != 0 {
 		fmt.Fprintf(&b, " with next %s", m.name(q.next))
@@ -1513,7 +1514,7 @@ func (m *model) describeState(s *world) string {
 		w := s.w[t]
 		fmt.Fprintf(&b, " | %s %s", m.name(t), [...]string{"-", "waits", "leaves", "HOLDS", "releases", "done", "left", "dead"}[w.phase])
 		if w.phase == holding && !w.valid {
-			b.WriteString("(no more)")
+			b.WriteString("(lapsed)")
 		}
 		if w.phase == waiting {
 			b.WriteString([...]string{"", " due", " poll"}[w.due])
@@ -1601,7 +1602,7 @@ func TestModelFindsFlaws(t *testing.T) {
 		{"a queued waiter never polls", flaws{noPoll: true}, "2+1 fault, cancel", wakeUp},
 
 		{"leaving and taking the grant are not atomic", flaws{drainsLate: true}, "2x2 cancel", exclusion},
-		{"an old push counts from a younger registration", flaws{stalePush: true}, "1+1 fault, two lapses, poll", exclusion},
+		{"an old push counts from a newer registration", flaws{stalePush: true}, "1+1 fault, two lapses, poll", exclusion},
 		{"a waiter forgets its timed-out handoff", flaws{handoffForgotten: true}, "2+1 fault, cancel", nothingLeft},
 		{"release says queued when it is not", flaws{falselyQueued: true}, "2+1 one without inbox, two cancels", wakeUp},
 		{"cleanup hands off to the head", flaws{cleanupHandsOff: true}, "2x2", nothingLeft},

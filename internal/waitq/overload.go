@@ -61,7 +61,7 @@ func (q *Queue) choose(now time.Time) *Waiter {
 
 	grant := now.Add(o.untilGrant(q.roundTrip, now))
 	_, hold, longest := o.holds.summary()
-	// Sections that were cut short understate the time needed, hence the extra.
+	// Add a quarter, since aborted sections understate the time needed.
 	finish := grant.Add(min(longest, 4*hold) + hold/4)
 	minAge, maxAge := o.cancelAges()
 	fallback := w

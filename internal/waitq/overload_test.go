@@ -14,8 +14,8 @@ func (q *testQueue) addUntil(d time.Duration) *Waiter {
 	return w
 }
 
-// newMissingQueue returns a held queue in which n waiters have timed out.
-func newMissingQueue(n int) *testQueue {
+// queueWithMisses returns a held queue in which n waiters have timed out.
+func queueWithMisses(n int) *testQueue {
 	q := newQueue()
 	q.inbox = liveInbox()
 	q.hold("holder", q.now)
@@ -37,7 +37,7 @@ func TestHandoffChoosesSuccessor(t *testing.T) {
 		"latest deadline if all late":   {overloadMisses, []time.Duration{ms, 3 * ms, 2 * ms}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			q := newMissingQueue(c.misses)
+			q := queueWithMisses(c.misses)
 			var waiters []*Waiter
 			for _, d := range c.deadlines {
 				waiters = append(waiters, q.addUntil(d))
@@ -49,7 +49,7 @@ func TestHandoffChoosesSuccessor(t *testing.T) {
 }
 
 func TestPassedOverWaiterIsServedIfTimeRemains(t *testing.T) {
-	q := newMissingQueue(overloadMisses)
+	q := queueWithMisses(overloadMisses)
 	late, patient := q.addUntil(time.Millisecond), q.add("patient")
 	q.beginHandoff("holder", q.now)
 	requireParked(t, late)
@@ -58,7 +58,7 @@ func TestPassedOverWaiterIsServedIfTimeRemains(t *testing.T) {
 }
 
 func TestOverloadEnds(t *testing.T) {
-	q := newMissingQueue(overloadMisses)
+	q := queueWithMisses(overloadMisses)
 	for range recoveryGrants {
 		q.remove(q.add("holder"), exit{held: true})
 	}
@@ -81,7 +81,7 @@ func TestMarginGrowsWhileGrantIsOverdue(t *testing.T) {
 func TestCanceledWaiterGetsNoGrant(t *testing.T) {
 	done := make(chan struct{})
 	close(done)
-	q := newMissingQueue(0)
+	q := queueWithMisses(0)
 	a, b := q.add("a"), q.add("b")
 	a.Done = done
 	next, _ := q.beginHandoff("holder", q.now)
@@ -97,7 +97,7 @@ func TestCanceledWaiterGetsNoGrant(t *testing.T) {
 
 func TestPlaceholderBridgesLongRound(t *testing.T) {
 	const ms = time.Millisecond
-	q := newMissingQueue(overloadMisses)
+	q := queueWithMisses(overloadMisses)
 	q.load.intervals.add(200 * ms)
 	q.addUntil(10 * ms)
 	halfway := q.addUntil(90 * ms)

@@ -1,8 +1,6 @@
 package waitq
 
-import (
-	"time"
-)
+import "time"
 
 // A working subscription can be on a different server from the scripts: behind
 // a proxy, on a managed cluster with one address, or after a virtual address
@@ -31,18 +29,18 @@ type placement struct {
 	next  time.Time     // earliest next resubscription
 	pause time.Duration // current backoff
 
-	// doubted is when the first unqueued ticket of this subscription was sent.
+	// firstMiss is when this subscription's first unqueued ticket was sent.
 	// split is when a later ticket was last queued anyway, which means that
 	// names are spread over servers and no subscription can serve them all.
-	doubted, split time.Time
+	firstMiss, split time.Time
 }
 
 // begin records a new subscription.
-func (p *placement) begin() { p.doubted, p.split = time.Time{}, time.Time{} }
+func (p *placement) begin() { p.firstMiss, p.split = time.Time{}, time.Time{} }
 
 // found records that a ticket sent at the given time was queued.
 func (p *placement) found(sent time.Time) {
-	if !p.doubted.IsZero() && sent.After(p.doubted) {
+	if !p.firstMiss.IsZero() && sent.After(p.firstMiss) {
 		p.split = time.Now()
 	}
 }
@@ -55,8 +53,8 @@ func (p *placement) missed(sent time.Time) bool {
 		p.first, p.next, p.pause = now, time.Time{}, 0
 	}
 	p.last = now
-	if p.doubted.IsZero() {
-		p.doubted = sent
+	if p.firstMiss.IsZero() {
+		p.firstMiss = sent
 	}
 	if now.Before(p.next) || !p.split.IsZero() && now.Sub(p.split) < misplacedSplit {
 		return false

@@ -37,7 +37,7 @@ func TestPlacementIgnoresEarlierTickets(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		require.True(t, p.missed(time.Now()))
 		p.begin()
-		require.False(t, p.missed(time.Now()), "a second after the last")
+		require.False(t, p.missed(time.Now()), "within the pause")
 		p.found(sent)
 		time.Sleep(misplacedPause)
 		require.True(t, p.missed(time.Now()))

@@ -39,7 +39,7 @@ func (q *testQueue) add(token string) *Waiter {
 	return w
 }
 
-func (q *testQueue) remove(w *Waiter, d exit) *Grant { return q.leave(w, d, q.now) }
+func (q *testQueue) remove(w *Waiter, e exit) *Grant { return q.leave(w, e, q.now) }
 
 // attempt runs an attempt by w. The holder's lease defaults to an hour.
 func (q *testQueue) attempt(w *Waiter, a Reply) Attempt {
@@ -117,20 +117,20 @@ func TestExitBehindHeadLeavesHeadAlone(t *testing.T) {
 // Waiters must not discover an outage one timeout at a time.
 func TestEarlyFailureSpreadsToOtherWaiters(t *testing.T) {
 	for name, c := range map[string]struct {
-		d              exit
+		exit           exit
 		contended      bool
 		fails, retries bool
 	}{
-		"common to all":          {d: exit{err: loading}, fails: true},
-		"possibly common":        {d: exit{err: io.EOF}, retries: true},
-		"specific to the caller": {d: exit{err: io.EOF, own: true}},
-		"lock seen held":         {d: exit{err: loading}, contended: true},
+		"common to all":          {exit: exit{err: loading}, fails: true},
+		"possibly common":        {exit: exit{err: io.EOF}, retries: true},
+		"specific to the caller": {exit: exit{err: io.EOF, own: true}},
+		"lock seen held":         {exit: exit{err: loading}, contended: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			q := newQueue()
 			a, b, last := q.add("a"), q.add("b"), q.add("c")
 			q.contended = c.contended
-			q.remove(a, c.d)
+			q.remove(a, c.exit)
 			q.requireDue(t, b, 0, 0) // the new head
 			g := last.takeGrant()
 			require.Equal(t, c.fails, g != nil)
@@ -278,7 +278,7 @@ func TestAttemptExpectsGrant(t *testing.T) {
 	}
 }
 
-// It still expects a grant: it may become the head and receive a handoff.
+// Other waiters still expect a grant, since they may become the head.
 func TestOnlyHeadSendsTicket(t *testing.T) {
 	q := newQueue()
 	q.inbox = liveInbox()
@@ -489,9 +489,9 @@ func TestHandoffAfterHeadGivesUp(t *testing.T) {
 
 func TestHandoffResults(t *testing.T) {
 	for name, c := range map[string]struct {
-		n     HandoffResult
-		state state
-		most  time.Duration
+		result HandoffResult
+		state  state
+		most   time.Duration
 	}{
 		"no reply":                    {HandoffResult{Failed: true}, attempting, 0},
 		"ticket unused":               {HandoffResult{}, attempting, 0},
@@ -504,7 +504,7 @@ func TestHandoffResults(t *testing.T) {
 			q.hold("holder", q.now)
 			w := q.add("a")
 			q.beginHandoff("holder", q.now)
-			q.endHandoff(w, c.n, q.now)
+			q.endHandoff(w, c.result, q.now)
 			require.Equal(t, c.state, w.state)
 			q.requireDue(t, w, min(c.most, time.Millisecond), c.most)
 		})

@@ -6,7 +6,7 @@ import (
 	"github.com/redislock/redislock/internal/protocol"
 )
 
-// Shared waiters stand in the same queue as the others, and only the head has a
+// Shared waiters wait in the same queue as the others, and only the head has a
 // ticket. Admitting them one round trip at a time would be slow, so those that
 // probably fit attempt together, without tickets. Redis decides: a waiter that
 // it refuses is parked again.
@@ -20,7 +20,7 @@ func (q *Queue) joinsReaders(w *Waiter) bool {
 func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
 
 // admit starts the attempts of the shared waiters from w on that fit beside the
-// holders that g reports. Each names its time of arrival, so that it goes ahead
+// holders that g reports. Each sends its time of arrival, so that it goes ahead
 // of exactly those tickets that came later.
 //
 // Under overload, a waiter that has a deadline and does not fit queues at the
@@ -54,15 +54,15 @@ func (t *Table) SharedEnded(key, token string) {
 	if e.section.shared == token {
 		e.measureRelease(now)
 	}
-	if w := e.head; w != nil && w.registered.none() && !e.yieldPlace(w, now) {
+	if w := e.head; w != nil && w.registered.none() && !e.yieldPermit(w, now) {
 		e.retryNow(w, now)
 	}
 	t.commit(key, e)
 }
 
-// yieldPlace reports whether the head w leaves a free place of a semaphore to
+// yieldPermit reports whether the head w leaves a semaphore's free permit to
 // processes that poll, and if so postpones its attempt. See maxTurn.
-func (q *Queue) yieldPlace(w *Waiter, now time.Time) bool {
+func (q *Queue) yieldPermit(w *Waiter, now time.Time) bool {
 	if w.Limit == 0 || w.state != polling || q.turn.IsZero() || q.inbox.LiveID() != protocol.NoInbox {
 		return false
 	}

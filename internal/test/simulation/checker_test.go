@@ -13,7 +13,7 @@ import (
 // A checker follows the servers' state and the workers' calls, and records
 // violations. Methods that take a record expect mu to be held.
 //
-// This file keeps the books. The invariants are in safety_test.go,
+// This file records events. The invariants are in safety_test.go,
 // progress_test.go and orphans_test.go, and their exceptions in
 // exemptions_test.go.
 type checker struct {
@@ -234,7 +234,7 @@ func (c *checker) failed(call *call, err error) {
 	for _, name := range call.names {
 		r := c.record(name)
 		c.note(r, call.id, "fails", "", err)
-		c.checkPatience(r, call, err)
+		c.checkKeepsWaiting(r, call, err)
 		c.endWait(r, call)
 	}
 }

@@ -23,11 +23,11 @@
 // Mixed, flaky, laptop, reshard and operator worlds run random operations, which
 // may cause long delays. The others have steady workloads and require progress:
 //
-//	hot       no room stays unused, and waiters are served in order
+//	hot       waiters that fit are served promptly and in order
 //	order     a dropped reply does not reorder local waiters
 //	overload  calls with deadlines keep a name busy, without reconnecting
 //	outage    no lock is lost if Redis recovers before the lease ends
-//	shutdown  a process that exits in order leaves no lock
+//	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins
 //
 // Under go test, scheduling varies between runs. The simulate command makes

@@ -35,7 +35,7 @@ func (c *checker) watchOrphan(r *record, server int, g grant, expiry time.Time) 
 	})
 }
 
-// exited checks that a process that has shut down in order holds no lock.
+// exited checks that a process that has shut down gracefully holds no lock.
 func (c *checker) exited(p *process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -95,9 +95,9 @@ func (p *process) close() {
 	}
 }
 
-// now returns the time that the Locker sees. The timers of a frozen process
-// cannot be stopped, so they are made to find that they fired early. The 100 ms
-// keep one that is about to end a lease from spinning.
+// now returns the time that the Locker sees. A frozen process's timers cannot be
+// stopped, so its clock stops instead and they appear to fire early. Setting it
+// back by 100 ms keeps a timer that is almost due from spinning.
 func (p *process) now() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,7 +187,7 @@ func (p *process) strength(kind faultKind, server int) (s float64) {
 // requests and subscriptions hanging.
 const recoveryTime = 15 * time.Second
 
-// recoveries returns the time at which each link has recovered, or can have.
+// recoveries returns when each link recovered, or the earliest that it can.
 func (p *process) recoveries() []time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

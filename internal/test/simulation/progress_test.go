@@ -37,7 +37,7 @@ func (p *plan) handoffLimit() time.Duration {
 	return limit
 }
 
-// checkIdle checks that room for the waiters does not stay unused. It must run
+// checkIdle checks that waiters that fit are served promptly. It must run
 // after every change to r.waiters or r.working.
 func (c *checker) checkIdle(r *record) {
 	p := &c.world.plan
@@ -56,8 +56,8 @@ func (c *checker) checkIdle(r *record) {
 	}
 }
 
-// checkPatience checks that a call without a timeout keeps waiting.
-func (c *checker) checkPatience(r *record, call *call, err error) {
+// checkKeepsWaiting checks that a call without a timeout keeps waiting.
+func (c *checker) checkKeepsWaiting(r *record, call *call, err error) {
 	if kind := c.world.plan.Kind; (kind == hotWorld || kind == orderWorld) && time.Since(c.world.began) < c.world.plan.Length {
 		c.fail(r, "%s gives up: %v", call.id, err)
 	}
@@ -67,7 +67,7 @@ func (c *checker) checkPatience(r *record, call *call, err error) {
 // is next in another.
 const maxOvertakes = 2
 
-// checkOrder checks that it was the turn of a call that has got the lock.
+// checkOrder checks that winner did not get the lock out of turn.
 func (c *checker) checkOrder(r *record, winner *call) {
 	p := &c.world.plan
 	if p.Kind != hotWorld && p.Kind != orderWorld || c.world.ctx.Err() != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/redislock/redislock"
 )
 
-// trusted reports whether h's process can act on it and is entitled to.
+// trusted reports whether h is valid, its process is running, and no fault may
+// have lost its lock.
 func (c *checker) trusted(h *hold) bool {
 	return !h.by.halted() && h.lock.Err() == nil && h.epoch == c.epoch
 }

@@ -174,8 +174,8 @@ func (r *result) add(one result) {
 	}
 }
 
-// runWorld runs one world, with one thread and no garbage collection, since
-// either would affect scheduling.
+// runWorld runs one world, with one thread and no garbage collection to keep
+// scheduling deterministic.
 func runWorld(binary string, seed uint64, tags string, shrink bool) (r result) {
 	cmd := exec.Command(binary, "-test.run=^TestSimulation$", "-test.v")
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=2GiB",
