@@ -1,33 +1,8 @@
--- The holders of a shared lock. KEYS[4] is a sorted set of their tokens, scored
--- by the end of the lease in ms. KEYS[5] maps each token to "fence[ metadata]".
--- Both count only while the lock key holds the shared marker, and all three keys
--- expire with the longest lease.
+-- The holders of a shared lock. KEYS[4] has their leases (leases.lua), and KEYS[5]
+-- maps each token to "fence[ metadata]". Both count only while the lock key holds
+-- the shared marker, and all three keys expire with the longest lease.
 
--- include: clock
-
-local function now_ms()
-  return tonumber(string.sub(now(), 1, -4))
-end
-
-local function end_at(rank)
-  local entry = redis.call('ZRANGE', KEYS[4], rank, rank, 'WITHSCORES')
-  return tonumber(entry[2] or 0), entry[1]
-end
-
-local skew
-
--- Returns the current time in ms by the clock that wrote the scores, which may be
--- another server's. Migration preserves the set's TTL, so the gap between its
--- expiry and its highest score is the skew. Call this before changing the set.
-local function lease_clock()
-  if not skew then
-    local left = redis.call('PTTL', KEYS[4])
-    local measured = left < 0 and 0 or now_ms() + left - end_at(-1)
-    -- A measurement can be 1 ms off. Steps of 5 ms keep that from accumulating.
-    skew = math.ceil((measured - 1) / 5) * 5
-  end
-  return now_ms() - skew
-end
+-- include: leases
 
 local function count_holders()
   return redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', lease_clock()), '+inf')
@@ -39,7 +14,7 @@ local function lease_of(token)
   return left > 0 and left or nil
 end
 
--- Returns the remaining lease and the token at a rank: 0 ends first, -1 last.
+-- Returns the remaining lease and the token at a rank.
 local function lease_at(rank)
   local ends, token = end_at(rank)
   return ends - lease_clock(), token
@@ -57,7 +32,7 @@ local function follow_longest_lease()
   if longest <= 0 then return redis.call('DEL', KEYS[1], KEYS[4], KEYS[5]) end
   local left = string.format('%.0f', longest)
   redis.call('PEXPIRE', KEYS[1], left)
-  redis.call('PEXPIRE', KEYS[4], left)
+  expire_leases(longest)
   redis.call('PEXPIRE', KEYS[5], left)
 end
 
@@ -67,13 +42,14 @@ local function set_lease(token, ttl)
 end
 
 local function remove_holder(token)
+  local _, longest = lease_at(-1)
   redis.call('HDEL', KEYS[5], token)
   redis.call('ZREM', KEYS[4], token)
-  follow_longest_lease()
+  if token == longest then follow_longest_lease() end
 end
 
 local function add_holder(token, metadata, ttl, fence)
-  -- If ZSCORE is denied, fail now. Otherwise the lock would later look lost.
+  -- If ZSCORE or PTTL is denied, fail now. Otherwise the lock would later look lost.
   lease_of(token)
   redis.call('HSET', KEYS[5], token, fence .. metadata)
   local ok, err = pcall(set_lease, token, ttl)

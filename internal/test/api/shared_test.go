@@ -347,3 +347,27 @@ func TestSharedLeasesSurviveMigrationToAnotherClock(t *testing.T) {
 		})
 	}
 }
+
+// Before Redis 7.2, time passes during a script.
+func TestStalledScriptsDoNotShiftOtherLeases(t *testing.T) {
+	for _, every := range []int32{7, 11, 13} {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			lk, end := r.locker(), time.Now().Add(time.Minute)
+			idle := r.acquireWith(lk, "a", time.Minute, asReader)
+			var commands atomic.Int32
+			r.OnCommand(func(string, ...string) string {
+				if commands.Add(1)%every == 0 {
+					time.Sleep(8 * time.Millisecond)
+				}
+				return ""
+			})
+			for range 20 {
+				require.NoError(t, r.acquireWith(lk, "a", time.Hour, asReader).Release(t.Context()))
+			}
+			r.OnCommand(nil)
+			left, err := idle.TTL(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, time.Until(end), left)
+		})
+	}
+}

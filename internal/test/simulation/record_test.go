@@ -10,7 +10,6 @@ import (
 type grant struct {
 	token   string
 	call    string // the metadata, which identifies the call
-	marker  string // the value of the lock key, for a shared holder
 	revoked bool
 	until   time.Time // on the server's clock
 	since   time.Time // likewise

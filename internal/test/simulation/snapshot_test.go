@@ -62,7 +62,7 @@ func (s snapshot) grants(name string) (grants []grant) {
 			until = lock.until
 		}
 		if _, id, _ := strings.Cut(holders[token], " "); until.After(s.at) {
-			grants = append(grants, grant{token: token, call: id, marker: value, revoked: revoked, until: until})
+			grants = append(grants, grant{token: token, call: id, revoked: revoked, until: until})
 		}
 	}
 	if grants == nil {

@@ -99,7 +99,7 @@ var faults = []fault{
 		{"lua/extend.lua", "set_lease(token, ttl)", "for _, t in ipairs(redis.call('ZRANGE', KEYS[4], 0, -1)) do set_lease(t, ttl) end"},
 	}},
 	{"shared leases ignore the clock of the node that they came from", "reshard,shared", []patch{
-		{"lua/lib/holders.lua", "now_ms() - skew", "now_ms()"},
+		{"lua/lib/leases.lua", "now_ms() - skew", "now_ms()"},
 	}},
 	{"a reader passes a writer", "hot,single,shared", []patch{
 		{"lua/acquire.lua", "serve(holders, retention, own)", "own.place = 1 serve(holders, retention, own)"},
