@@ -124,15 +124,10 @@ if since and not revoked and limit then
   -- A marker without holders is about to expire, or its holders were evicted and
   -- may still be at work. Either way the caller waits.
   local holders = count_holders()
-  if holders > 0 and contended then
-    -- include: frozen
-    local retry = drop_frozen(token, holders)
-    if retry then return refusal(current, nil, wait(), retry) end
-  end
   if holders > 0 then serve(holders, retention, own) end
   -- A caller that fits waits only for the waiters ahead, and no push announces
   -- their death.
-  return own.grant or own.err or refusal(current, nil, wait(), holders > 0 and fits(own, holders) and 500)
+  return own.grant or own.err or refusal(current, nil, wait(), own.retry or holders > 0 and fits(own, holders) and 500)
 end
 
 local queued = wait()

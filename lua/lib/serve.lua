@@ -45,11 +45,12 @@ end
 -- Grants the lock from the head of the queue for as long as tickets fit, and
 -- drops dead tickets on the way. holders is 0 if the lock may be overwritten.
 -- own is the caller's request, or nil. It needs no push, and if it is not queued,
--- its turn comes at own.place or else last.
+-- its turn comes at own.place or else last. If a lease has expired, serve first looks
+-- for frozen waiters, unless checked is set; own.retry then says when that ends.
 --
 -- serve returns the last ticket that it granted. If that is nil and holders was
 -- 0, the caller must free the lock.
-local function serve(holders, retention, own)
+local function serve(holders, retention, own, checked)
   local granted
   for remaining = 1000, 0, -1 do
     -- Any ticket fits a free lock, so popping at once saves a command. It is also
@@ -75,6 +76,16 @@ local function serve(holders, retention, own)
       local readable, left = pcall(lease_at, -holders)
       if readable and left < 5000 and ticket ~= own then push(ticket, '0 ' .. left) end
       break
+    end
+    if live and not (free or granted or checked) then
+      local readable, left, expired = pcall(lease_at, 0)
+      if readable and left <= 0 then
+        -- include: frozen
+        local ok, retry = pcall(drop_frozen, expired, own and own.token)
+        if not (ok and retry) then return serve(holders, retention, own, true) end
+        if own then own.retry = retry end
+        break
+      end
     end
     if not free or remaining == 0 then withdraw(head[1]) end
     if live then

@@ -87,6 +87,14 @@ func TestBusySemaphoreYieldsToPollingProcesses(t *testing.T) {
 	})
 }
 
+func (r *fakeRedis) queueFrozenPermitWaiters(n, limit int, ttl time.Duration) {
+	for range n {
+		ticket := fmt.Sprintf("%s %d 05 1 frozen %d", uuid.New(), ttl.Milliseconds(), limit)
+		_, err := r.ZAdd("{lock:a}:queue", float64(time.Now().UnixMicro()-1), ticket)
+		require.NoError(r.T, err)
+	}
+}
+
 func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
 	const ttl = 2 * time.Second
 	for _, n := range []int{1, 2, 50} {
@@ -98,11 +106,7 @@ func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
 				r.queueFrozenWaiters(0) // subscribes their inbox
 				var waiters []<-chan acquired
 				for range 3 {
-					for range n {
-						ticket := fmt.Sprintf("%s %d 05 1 frozen 2", uuid.New(), ttl.Milliseconds())
-						_, err := r.ZAdd("{lock:a}:queue", float64(time.Now().UnixMicro()-1), ticket)
-						require.NoError(t, err)
-					}
+					r.queueFrozenPermitWaiters(n, 2, ttl)
 					waiters = append(waiters, waitFor(ctx, r.locker(), "a", ttl, two))
 					time.Sleep(time.Second)
 				}
@@ -115,6 +119,27 @@ func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
 				require.False(t, r.Exists("{lock:a}:queue"))
 				require.EqualValues(t, 1, r.Admin.HLen(ctx, "{lock:a}:holders:fence:queue").Val())
 			})
+		})
+	}
+}
+
+func TestReleaseAfterAnExpirySkipsFrozenWaiters(t *testing.T) {
+	const ttl = 2 * time.Second
+	for _, delay := range []time.Duration{0, 20 * time.Millisecond} { // before and during the check
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			ctx, three := t.Context(), redislock.WithLimit(3)
+			r.acquire("a", time.Hour, three)
+			first, second := r.acquire("a", time.Hour, three), r.acquire("a", time.Hour, three)
+			r.queueFrozenWaiters(0)
+			r.queueFrozenPermitWaiters(10, 3, ttl)
+			waiter := waitFor(ctx, r.locker(), "a", ttl, three)
+			time.Sleep(time.Second)
+
+			require.NoError(t, first.Release(ctx))
+			time.Sleep(ttl + delay)
+			require.NoError(t, second.Release(ctx))
+			time.Sleep(75*time.Millisecond - delay)
+			servedNow(t, waiter)
 		})
 	}
 }
