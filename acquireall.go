@@ -272,7 +272,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		case errors.Is(e.err, ErrNotAcquired):
 			s.refusal = e.err
 		case overtime && ctx.Err() != nil && s.refusal != nil:
-			err = s.refusal // contention used up the time, not an outage
+			err = s.refusal // report contention, not an outage
 		case err == nil && (!s.replied || !transport.IsOutage(e.err)):
 			err = e.err
 		}

@@ -32,7 +32,7 @@ type Lock struct {
 	term     lease.Term
 	contexts derivedContexts
 	released atomic.Pointer[Error] // wraps ErrReleased; allocated on demand
-	reported atomic.Pointer[error] // the result of Err, once it is fixed
+	reported atomic.Pointer[error] // the result of Err, once it is final
 
 	mu         sync.Mutex
 	minHold    time.Duration // counted from the grant
@@ -226,14 +226,14 @@ func (l *Lock) Err() error {
 	return nil
 }
 
-// report makes err the result of Err, unless that is already fixed, and returns
+// report makes err the result of Err, unless that is already final, and returns
 // the result.
 func (l *Lock) report(err error) error {
 	l.reported.CompareAndSwap(nil, &err)
 	return *l.reported.Load()
 }
 
-// cause is like Err but does not fix the result, so a release in flight can
+// cause is like Err but leaves the result open, so a release in flight can
 // still turn it into a loss.
 func (l *Lock) cause() error {
 	if err := l.reported.Load(); err != nil {

@@ -29,7 +29,7 @@ import (
 // errors and do not panic.
 type Locks struct {
 	locks    []*Lock               // sorted by name
-	reported atomic.Pointer[error] // the result of Err, once it is fixed
+	reported atomic.Pointer[error] // the result of Err, once it is final
 
 	watchOnce sync.Once
 	done      chan struct{} // created by watch
@@ -230,7 +230,7 @@ func (ls *Locks) Err() error {
 	return *ls.reported.Load()
 }
 
-// cause is like Err, but does not fix the result.
+// cause is like Err, but leaves the result open.
 func (ls *Locks) cause() error {
 	if err := ls.reported.Load(); err != nil {
 		return *err

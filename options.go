@@ -210,7 +210,7 @@ type acquireOptions struct {
 	wait       time.Duration
 	metadata   string
 
-	// The method sets these, not an option.
+	// Set by the calling method.
 	runsFn bool // the call runs a function, so its errors match ErrNotRun
 	inSet  bool // the lock is one of a set, whose options apply once it is complete
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Pending counts the unfinished releases and withdrawals of each token, so that
-// callers can wait for them. Follow-up work must Begin before the work that
-// starts it Ends. The zero value is ready to use, and Begin and End do nothing
+// callers can wait for them. Call Begin for follow-up work before End for
+// its parent. The zero value is ready to use, and Begin and End do nothing
 // on a nil *Pending.
 type Pending struct {
 	mu     sync.Mutex // no other mutex is taken while it is held

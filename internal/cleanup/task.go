@@ -50,7 +50,7 @@ type Task struct {
 	pause       time.Duration         // before the next attempt
 	version     int                   // incremented by invalidate
 	windowStart time.Time             // start of the Window; zero until an attempt is sent
-	giveUpAt    time.Time             // applies if no attempt can be sent
+	giveUpAt    time.Time             // deadline if no attempt can be sent
 }
 
 // lifetime returns how long the lock or ticket can survive in Redis.

@@ -240,9 +240,9 @@ func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 	t.resetTimer()
 }
 
-// Confirmed returns the send time of the request that last set the lease, how
-// long from then the lease is valid (ignoring later changes to the floor), and
-// the error of the last renewal, if any.
+// Confirmed returns when the request that last set the lease was sent, the length
+// of that lease, and the error of the last renewal. Later changes to the floor do
+// not affect the length.
 func (t *Term) Confirmed() (sent time.Time, trusted time.Duration, renewErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

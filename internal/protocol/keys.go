@@ -10,8 +10,8 @@ const (
 	fenceSuffix = ":fence"
 	queueSuffix = ":queue"
 
-	// reserved ends all other keys. Such a key looks like the queue of a name that
-	// ends in ":fence". Every version of the library rejects those names where
+	// reserved is the suffix of all other keys. They look like the queue of a name
+	// ending in ":fence". Every version of the library rejects those names where
 	// they could collide, so adding a key invalidates no existing name.
 	reserved = fenceSuffix + queueSuffix
 )

@@ -32,7 +32,7 @@ type claim struct {
 	fence    int64            // recorded by a majority; 0 if unknown
 	ticket   *protocol.Ticket // may be queued; nil if none was sent
 	place    int64            // of the ticket; 0 until it is queued
-	pauseDue time.Time        // a later release sets Turn.Pause; zero for never
+	pauseDue time.Time        // a release after this time sets Turn.Pause; zero for never
 	kept     protocol.MinHold // of the release
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // end of the budget for all attempts of a TryAcquire

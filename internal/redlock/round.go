@@ -16,7 +16,7 @@ type round struct {
 	votes    []vote // by node
 
 	pending, yes, no int
-	cutShort         bool // a count gave up on the pending nodes
+	cutShort         bool // counting stopped before all nodes replied
 	timedOut         bool // a node exceeded its timeout
 }
 

@@ -40,7 +40,7 @@ type callback struct {
 	next *callback
 }
 
-// notified replaces the callbacks of a call that is done.
+// notified is the sentinel callback list of a finished call.
 var notified callback
 
 var closed = func() <-chan struct{} {

@@ -26,7 +26,7 @@ func shortageOf(client any) string {
 	return fmt.Sprintf("all %d connections of the client are in use", size)
 }
 
-// attemptsToRedial returns how many more attempts ensure that one uses a new
+// attemptsToRedial returns the number of attempts needed to reach a new
 // connection. go-redis closes a connection after READONLY, but all the others in
 // the pool may lead to the same demoted primary.
 func attemptsToRedial(client any) int {
