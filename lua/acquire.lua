@@ -62,7 +62,9 @@ end
 local function wait()
   if not ticket or ticket == '' then return false end
   withdraw(stale)
-  return is_live(parse_ticket(ticket)) and enqueue(ticket, own.place and place or now(), lifetime)
+  -- A place in the future is from another clock, and every newcomer would pass it.
+  local past = own.place and own.place < tonumber(now())
+  return is_live(parse_ticket(ticket)) and enqueue(ticket, past and place or now(), lifetime)
 end
 
 local function refusal(holder, fence, queued, retry)

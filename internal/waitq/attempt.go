@@ -135,7 +135,7 @@ func (q *Queue) unqueued(w *Waiter, remaining time.Duration, now time.Time) {
 		w.park()
 		return
 	}
-	w.state, w.registered, q.place = polling, registration{}, 0
+	w.state, w.registered = polling, registration{}
 	d := q.leasePause(w, remaining, now)
 	if q.inbox != nil {
 		if q.polling.IsZero() {

@@ -225,8 +225,7 @@ func TestUnqueuedTicketsAreReported(t *testing.T) {
 		require.Equal(t, began, q.fx.pollingSince)
 		require.Equal(t, polling, w.state)
 	}
-	require.Zero(t, q.place)
-	q.attempt(w, Reply{Queued: true})
+	require.EqualValues(t, 1000, q.attempt(w, Reply{Queued: true}).Place, "it returns to its place")
 	q.fx = effects{}
 	q.attempt(w, Reply{})
 	require.False(t, q.fx.persistent, "it was queued meanwhile")

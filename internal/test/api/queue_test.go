@@ -93,3 +93,22 @@ func TestLocalAcquireIsFIFO(t *testing.T) {
 		require.NoError(t, holder.Release(t.Context()))
 	})
 }
+
+// After a slot migration, a waiter's place may be ahead of the server's clock.
+func TestPlaceInTheFutureIsNotPassedByNewcomers(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.SetTime(time.Now().Add(time.Hour))
+		holder := r.acquire("a", time.Hour)
+		first := lineUp(t.Context(), r.locker())
+		r.SetTime(time.Now())
+		r.Del("{lock:a}:queue")
+		time.Sleep(2 * defaultPollInterval)
+		r.SetTime(time.Now())
+		second := lineUp(t.Context(), r.locker())
+
+		r.SetTime(time.Now())
+		require.NoError(t, holder.Release(t.Context()))
+		require.NoError(t, servedNow(t, first).Release(t.Context()))
+		servedNow(t, second)
+	})
+}

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -236,6 +237,35 @@ func TestServerSemaphoreSurvivesSlotMigration(t *testing.T) {
 				m.Finish(t)
 				releaseEach(t, granted())
 			}
+		}
+	})
+	t.Run("order", func(t *testing.T) {
+		const name = "ordered"
+		holder := hold(t, lk, name, time.Minute)
+		var waiters []func() *redislock.Lock
+		for _, mode := range []redislock.AcquireOption{four, nil, asReader, nil} {
+			waiters = append(waiters, enqueue(t, s.locker(t, redislock.WithPollInterval(200*time.Millisecond)), name, mode))
+		}
+		admin := s.cluster.Client(t)
+		places := func() map[string]float64 {
+			byTicket := make(map[string]float64)
+			for _, z := range admin.ZRangeWithScores(ctx, queueOf(name), 0, -1).Val() {
+				byTicket[z.Member.(string)] = z.Score
+			}
+			return byTicket
+		}
+		before := places()
+		s.cluster.MoveSlot(t, keyOf(name), s.otherPrimary(t, name))
+		var after map[string]float64
+		require.True(t, eventually(soon, func() bool {
+			after = places()
+			maps.DeleteFunc(after, func(ticket string, _ float64) bool { return before[ticket] != 0 })
+			return len(after) == len(waiters)
+		}), "the waiters did not follow the slot")
+		require.Equal(t, slices.Sorted(maps.Values(before)), slices.Sorted(maps.Values(after)))
+		releaseEach(t, holder)
+		for _, granted := range waiters {
+			releaseEach(t, granted())
 		}
 	})
 	t.Run("clock ahead", func(t *testing.T) {
