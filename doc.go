@@ -70,8 +70,8 @@
 //
 // The clocks of the process and the server need not agree, but their rates must
 // be within 1%. Redis expires keys by its wall clock, so stepping that clock
-// forward ends leases before their holders know. So does a failover to a server
-// whose clock is ahead.
+// forward ends leases before their holders know. So does a failover or an atomic
+// slot migration to a server whose clock is ahead.
 //
 // When a grant is pushed to a waiter, the waiter uses the server's timestamp to
 // deduct the time in transit from the lease. It deducts too little if, since

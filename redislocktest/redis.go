@@ -145,7 +145,8 @@ func (r *Redis) Hold(name string) {
 }
 
 // HoldShared is like [Redis.Hold], but adds one shared holder, which blocks
-// writers and takes one permit of a semaphore.
+// writers and takes one permit of a semaphore. [Redis.Free] releases one such
+// holder, and [Redis.Lose] removes all.
 func (r *Redis) HoldShared(name string) {
 	r.t.Helper()
 	if err := r.hold(name, redislock.WithShared()); err != nil {
