@@ -22,7 +22,7 @@ cover: ## write the library's coverage to cover.out; TESTS selects the suites
 		-coverpkg="$$(go list ./... | grep -v /internal/test/ | paste -sd, -)" $(or $(TESTS),./...)
 	@go tool cover -func=cover.out | tail -n 1
 
-mutation: ## run mutation tests; see .ci/mutation for SCOPE, RESUME and JOBS
+mutation: ## run mutation tests; see .ci/mutation for its settings
 	bash .ci/mutation
 
 bench: ## run the Go benchmarks (needs redis-server); bench/ compares libraries
