@@ -79,14 +79,17 @@ func (lk *Locker) acquire(ctx context.Context, name string, ttl time.Duration, o
 		return a.try(ctx)
 	}
 	lock, err := a.wait(ctx)
-	if errors.Is(err, errRevokedUnseen) {
-		a.claim.Undo(ctx)
-		if a.waitLimit != nil {
-			opts.wait = max(0, time.Until(a.waitLimit.End))
-		}
-		return lk.acquire(ctx, name, ttl, opts)
+	if !errors.Is(err, errRevokedUnseen) {
+		return a.finish(ctx, lock, err)
 	}
-	return a.finish(ctx, lock, err)
+	if a.waitLimit != nil {
+		if opts.wait = time.Until(a.waitLimit.End); opts.wait <= 0 {
+			a.gaveUp = true
+			return a.finish(ctx, nil, ErrNotAcquired)
+		}
+	}
+	a.claim.Undo(ctx)
+	return lk.acquire(ctx, name, ttl, opts)
 }
 
 // An acquisition is one call of Acquire, TryAcquire or Resume. All its requests

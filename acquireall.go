@@ -170,7 +170,7 @@ func (s *setAcquisition) acquire(ctx context.Context) (err error) {
 	defer func() {
 		if err != nil {
 			s.giveBack(ctx, 0)
-			s.awaitReleases(ctx)
+			s.awaitReleases(ctx, releaseGrace)
 		}
 	}()
 
@@ -259,7 +259,7 @@ func (s *setAcquisition) missing(n int) (indices []int) {
 
 // try tries a batch of names without waiting, and returns those to wait for.
 func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, err error) {
-	s.awaitReleases(ctx) // or the call would be refused by its own locks
+	s.awaitReleases(ctx, 0) // or the call would be refused by its own locks
 	overtime := s.waitExpired()
 	s.lk.backend.Coalesce(len(batch))
 	window.Each(len(batch), len(batch), func(i int) { s.entries[batch[i]].try(ctx) })
@@ -431,10 +431,11 @@ func (s *setAcquisition) drop(ctx context.Context, locks []*Lock) {
 	s.releases = append(s.releases, startReleases(ctx, locks)...)
 }
 
-// awaitReleases waits a limited time for the releases that drop has started.
-func (s *setAcquisition) awaitReleases(ctx context.Context) {
+// awaitReleases waits a limited time for the releases that drop has started, and
+// at most grace after the end of ctx.
+func (s *setAcquisition) awaitReleases(ctx context.Context, grace time.Duration) {
 	windows := time.Duration(1 + len(s.releases)/s.lk.windowSize())
-	budget := deadline.Budget{Limit: min(windows*finishGrace, finishLimit), Cancel: ctx.Done(), Grace: releaseGrace}
+	budget := deadline.Budget{Limit: min(windows*finishGrace, finishLimit), Cancel: ctx.Done(), Grace: grace}
 	if s.opts.wait > 0 { // ctx outlasts the wait, so part of the grace is gone
 		left := s.opts.wait - time.Since(s.start) + replyGrace + withdrawGrace/2
 		budget.Limit = min(budget.Limit, max(1, left))
@@ -444,7 +445,9 @@ func (s *setAcquisition) awaitReleases(ctx context.Context) {
 			break
 		}
 	}
-	s.releases = nil
+	if ctx.Err() == nil { // otherwise the failing call waits for them once more
+		s.releases = nil
+	}
 }
 
 // emitAcquired reports every lock to the observer.

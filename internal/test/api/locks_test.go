@@ -985,3 +985,19 @@ func TestLocksErrReportsLossFoundByRelease(t *testing.T) {
 		requireFailure(t, locks.Err(), opHold, "lock:b", redislock.ErrLost)
 	})
 }
+
+// The call has its first name, and is waiting for its own release of the second.
+func TestCanceledSetSpendsOneGracePeriod(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.acquire("a", 100*time.Millisecond).Detach()
+		defer r.Net.Delay(opRelease)()
+		defer r.Net.Unstall()
+		time.AfterFunc(150*time.Millisecond, r.Net.Stall)
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		require.Less(t, fakeredis.Elapsed(func() {
+			_, err := r.locker().AcquireAll(ctx, []string{"a", "b"}, time.Minute)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}), 250*time.Millisecond)
+	})
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/memnet"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -377,5 +378,24 @@ func TestTimeoutOrOutageIsNotLoggedAsLongWait(t *testing.T) {
 		require.Error(t, (<-waiter).err)
 		require.Len(t, r.Logged(""), 1, "only the outage should be logged")
 		require.Empty(t, r.Logged(longWaitMessage))
+	})
+}
+
+// A revoked grant makes the call start over, but not once its time is up.
+func TestWaitLimitHoldsAfterOwnRevokedGrant(t *testing.T) {
+	const limit = time.Second
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk, end := r.locker(), time.Now().Add(limit)
+		r.Net.Fail(opAcquire, memnet.CutReply, 1)
+		time.AfterFunc(limit+10*time.Millisecond, r.Net.Delay(opAcquire))
+		defer r.Net.Delay(opAcquire)()
+		waiter := waitFor(t.Context(), lk, "a", time.Hour, redislock.WithWait(limit))
+		synctest.Wait()
+		r.revoke("a")
+
+		got := <-waiter
+		require.ErrorIs(t, got.err, redislock.ErrNotAcquired)
+		require.WithinRange(t, got.at, end, end.Add(50*time.Millisecond))
+		r.RequireFree("a")
 	})
 }
