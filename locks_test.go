@@ -107,7 +107,7 @@ func TestRefreshDropsLostLockWithFreshLease(t *testing.T) {
 		requireFailure(t, s.refresh(t.Context(), time.Now()), opAcquire, "lock:b")
 		require.Equal(t, []int{1}, s.missing(len(abc)))
 		s.giveBack(t.Context(), 0)
-		s.awaitReleases(t.Context())
+		s.awaitReleases(t.Context(), releaseGrace)
 	})
 }
 
