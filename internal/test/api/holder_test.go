@@ -220,3 +220,13 @@ func TestNotAcquiredErrorDescribesHolder(t *testing.T) {
 		})
 	}
 }
+
+func TestLocalHolderReportsItsRemainingLease(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		r.acquireWith(lk, "a", time.Hour)
+		time.Sleep(time.Minute)
+		_, err := lk.Acquire(t.Context(), "a", time.Hour, redislock.WithWait(time.Millisecond))
+		require.Equal(t, 59*time.Minute-time.Millisecond, requireNotAcquired(t, err).Holder.TTL)
+	})
+}

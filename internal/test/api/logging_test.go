@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -154,4 +156,35 @@ func (panickingHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
 
 func (panickingHook) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(context.Context, []redis.Cmder) error { panic("no") }
+}
+
+func TestOnlyAVanishedKeyPromptsAnEvictionCheck(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		var checked atomic.Bool
+		r.OnCommand(func(cmd string, _ ...string) string {
+			checked.CompareAndSwap(false, cmd == "INFO")
+			return ""
+		})
+		revoked, vanished := r.acquire("a", time.Hour), r.acquire("b", time.Hour)
+		r.revoke("a")
+		require.ErrorIs(t, revoked.Release(t.Context()), redislock.ErrNotHeld)
+		synctest.Wait()
+		require.False(t, checked.Load())
+
+		r.Del("lock:b")
+		require.ErrorIs(t, vanished.Extend(t.Context(), time.Hour), redislock.ErrNotHeld)
+		synctest.Wait()
+		require.True(t, checked.Load())
+	})
+}
+
+func TestReleaseFlushesTheLogOfAHookPanic(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		client, hook := r.ConnectWithFaultHook()
+		lk := r.lockerOn(client, withLogHook(r.Log, func(slog.Record) { time.Sleep(5 * time.Millisecond) }))
+		lock := r.acquireWith(lk, "a", time.Minute)
+		hook.Next(opRelease, 1, func() { panic("broken hook") }, false)
+		require.ErrorContains(t, lock.Release(t.Context()), "broken hook")
+		require.Equal(t, 1, r.Log.Count())
+	})
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -161,4 +162,23 @@ func TestQuorumReleaseWakesLocalWaiter(t *testing.T) {
 		}))
 		require.Equal(t, []int{0, 1, 2, 3, 4}, order)
 	})
+}
+
+// A process whose context has ended may exit as soon as Release returns.
+func TestQuorumReleaseAwaitsSlowNodeOnlyAtShutdown(t *testing.T) {
+	const slow = 15 * time.Millisecond
+	for _, shutdown := range []bool{false, true} {
+		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+			lock := q.acquire("a", time.Minute)
+			synctest.Wait()
+			time.AfterFunc(slow, q.nodes[2].Net.Delay(opRelease))
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if shutdown {
+				cancel()
+			}
+			require.NoError(t, lock.Release(ctx))
+			require.Equal(t, !shutdown, q.nodes[2].Exists("lock:a"))
+		})
+	}
 }
