@@ -3,6 +3,7 @@ package redislock
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/dispatch"
+	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/clocktest"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
@@ -55,7 +57,43 @@ func TestWatchdogTimer(t *testing.T) {
 		w = &watchdog{lock: w.lock}
 		w.stop()
 		w.start(acquireOptions{})
+		w.startOn(timer)
 		require.Nil(t, w.timer)
+	})
+}
+
+func TestOverlappingRenewalsEndWithFirstSuccessOrLastFailure(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lock := r.acquire("a", time.Minute, WithWatchdog())
+		defer lock.Detach()
+		w := lock.watchdog
+		first, _ := w.begin()
+		second, _ := w.begin()
+		w.end(first, protocol.ExtendReply{}, io.EOF)
+		require.NoError(t, second.ctx.Err(), "the other request may still succeed")
+		w.end(second, protocol.ExtendReply{}, io.EOF)
+		require.Nil(t, w.round)
+
+		first, _ = w.begin()
+		second, _ = w.begin()
+		w.end(first, protocol.ExtendReply{Held: true, Sent: time.Now()}, nil)
+		require.ErrorIs(t, second.ctx.Err(), context.Canceled)
+
+		last, ok := w.begin()
+		require.True(t, ok)
+		w.end(last, protocol.ExtendReply{}, redis.ErrClosed)
+		require.False(t, w.timer.Stop(), "a closed client ends renewal")
+	})
+}
+
+func TestSpreadAdvancesFirstRenewalByHalfAtMost(t *testing.T) {
+	const ttl, interval = 30 * time.Millisecond, 10 * time.Millisecond
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		for i := range 100 {
+			w := &watchdog{lock: r.acquireWith(lk, fmt.Sprint(i), ttl)}
+			require.GreaterOrEqual(t, w.firstDelay(), interval/2-2*interval/renewalSlots)
+		}
 	})
 }
 
