@@ -48,6 +48,9 @@ if since and KEYS[4] then
     redis.call('DEL', KEYS[4], KEYS[5])
   elseif shared then
     remove_holder(token)
+  elseif allowed and holders > 0 then
+    -- An expired lease would come back to life if the clock stepped back.
+    pcall(remove_holder, token)
   end
   if shared and allowed then holders = holders - 1 end
   if allowed and holders > 0 and not revoked then serve(holders, retention) end
