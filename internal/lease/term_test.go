@@ -265,9 +265,9 @@ func TestTermIsExpiredAtUntil(t *testing.T) {
 		term := start(t, new(Clocks), time.Minute)
 		var causes []error
 		term.OnEnd(func(cause error) { causes = append(causes, cause) })
-		time.Sleep(time.Until(term.Until()) - 1)
+		time.Sleep(time.Until(term.Until()) - time.Nanosecond)
 		require.False(t, term.Expired())
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		require.True(t, term.Expired())
 		synctest.Wait()
 		require.Equal(t, []error{errExpired}, causes)
