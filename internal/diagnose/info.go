@@ -25,10 +25,10 @@ func (i info) evictionPolicy() (policy string, evicts bool) {
 	return policy, policy != "" && policy != "noeviction"
 }
 
-// readInfo returns the default sections of INFO. Unlike CONFIG, that command is
-// usually available on managed services.
-func (p *primary) readInfo(ctx context.Context) (info, error) {
-	reply, err := p.do(ctx, p.direct, "info")
+// readInfo calls INFO with args. Unlike CONFIG, that command is usually
+// available on managed services.
+func (p *primary) readInfo(ctx context.Context, args ...any) (info, error) {
+	reply, err := p.do(ctx, p.direct, append([]any{"info"}, args...)...)
 	text, _ := reply.(string)
 	return parseInfo(text), err
 }
@@ -66,7 +66,8 @@ func (d *Deployment) ExplainLoss(log Log) {
 func (d *Deployment) warnOfEviction(ctx context.Context, log Log) {
 	primaries, _ := d.primaries(ctx)
 	for _, p := range primaries {
-		fields, _ := p.readInfo(ctx)
+		// Without a section, INFO can crash a miniredis that is closing.
+		fields, _ := p.readInfo(ctx, "memory")
 		if policy, evicts := fields.evictionPolicy(); evicts && fields["maxmemory"] != "0" {
 			log.Warn("redislock: Redis may have evicted a held lock; set maxmemory-policy to noeviction",
 				"server", p.Addr, "policy", policy)

@@ -178,6 +178,24 @@ func TestOnlyAVanishedKeyPromptsAnEvictionCheck(t *testing.T) {
 	})
 }
 
+// The check can outlive a user's test, and miniredis panics if it is closed
+// while serving the default sections.
+func TestEvictionCheckReadsOnlyTheMemorySection(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		sections := make(chan []string, 1)
+		r.OnCommand(func(cmd string, args ...string) string {
+			if cmd == "INFO" {
+				sections <- args
+			}
+			return ""
+		})
+		lock := r.acquire("a", time.Hour)
+		r.Del("lock:a")
+		require.ErrorIs(t, lock.Release(t.Context()), redislock.ErrNotHeld)
+		require.Equal(t, []string{"memory"}, <-sections)
+	})
+}
+
 func TestReleaseFlushesTheLogOfAHookPanic(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client, hook := r.ConnectWithFaultHook()
