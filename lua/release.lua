@@ -40,9 +40,12 @@ local found = state == 'held' and 1 or '2'
 -- While other shared holders remain, a released permit or a withdrawn ticket may
 -- let waiters in.
 local since, revoked = shared_since(current)
+local others_expired = false
 if since and KEYS[4] then
   local allowed, holders = pcall(count_holders)
   if shared and holders == 1 then
+    local readable, left = pcall(lease_at, 0)
+    others_expired = readable and left <= 0
     -- The last holder leaves the marker to the code below. While the slot is
     -- migrating, a script cannot touch a key again once it has emptied it.
     redis.call('DEL', KEYS[4], KEYS[5])
@@ -57,6 +60,17 @@ if since and KEYS[4] then
   if state and holders ~= 0 then return found end
 end
 if not state then return not_held('0') end
+
+-- An expired lease may have gone to a frozen waiter, and more may be queued.
+-- Waking the waiters to a free lock makes them register again (roll.lua).
+if others_expired then
+  -- include: heir
+  if first_waiter() then
+    redis.call('DEL', KEYS[1])
+    announce_lease('0', 0)
+    return found
+  end
+end
 
 local own = successor and parse_ticket(successor)
 local last = KEYS[3] and serve(0, retention, own)

@@ -17,9 +17,8 @@ import (
 	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
-// queueFrozenWaiters puts n tickets at the front of the queue, for a process
-// that is subscribed but never responds.
-func (r *fakeRedis) queueFrozenWaiters(n int) {
+// subscribeFrozenInbox imitates a process that is subscribed but never responds.
+func (r *fakeRedis) subscribeFrozenInbox() {
 	ps := r.Admin.Subscribe(r.T.Context(), "lock:inbox:frozen")
 	r.T.Cleanup(func() { ps.Close() })
 	_, err := ps.Receive(r.T.Context())
@@ -28,6 +27,11 @@ func (r *fakeRedis) queueFrozenWaiters(n int) {
 		for range ps.Channel() {
 		}
 	}()
+}
+
+// queueFrozenWaiters puts n tickets of a frozen process at the front of the queue.
+func (r *fakeRedis) queueFrozenWaiters(n int) {
+	r.subscribeFrozenInbox()
 	for i := range n {
 		_, err := r.ZAdd("{lock:a}:queue", float64(i), fmt.Sprintf("frozen%d 2000 5 1 frozen", i))
 		require.NoError(r.T, err)

@@ -19,9 +19,9 @@ import (
 
 func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
 	const (
-		limit, capacity = 4, 400
-		rtt, section    = 5 * time.Millisecond, 50 * time.Millisecond
-		cycle           = (rtt + section) / limit
+		limit, maxSections = 4, 400
+		rtt, section       = 5 * time.Millisecond, 50 * time.Millisecond
+		cycle              = (rtt + section) / limit
 	)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.SetRTT(rtt)
@@ -39,7 +39,7 @@ func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		arrivals := rand.New(rand.NewPCG(1, 2))
 		var calls sync.WaitGroup
-		for end := time.Now().Add(capacity * cycle); time.Now().Before(end); {
+		for end := time.Now().Add(maxSections * cycle); time.Now().Before(end); {
 			lk := lockers[arrivals.IntN(len(lockers))]
 			calls.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, 4*section)
@@ -50,8 +50,8 @@ func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
 		}
 		stop()
 		calls.Wait()
-		t.Logf("%d of %d sections", completed.Load(), capacity)
-		require.Greater(t, completed.Load(), int32(capacity*8/10))
+		t.Logf("%d of %d sections", completed.Load(), maxSections)
+		require.Greater(t, completed.Load(), int32(maxSections*8/10))
 	})
 }
 
@@ -87,6 +87,8 @@ func TestBusySemaphoreYieldsToPollingProcesses(t *testing.T) {
 	})
 }
 
+// queueFrozenPermitWaiters appends n shared tickets of a frozen process to the
+// queue. See lua/lib/queue.lua for their format.
 func (r *fakeRedis) queueFrozenPermitWaiters(n, limit int, ttl time.Duration) {
 	for range n {
 		ticket := fmt.Sprintf("%s %d 05 1 frozen %d", uuid.New(), ttl.Milliseconds(), limit)
@@ -103,7 +105,7 @@ func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
 				ctx, two := t.Context(), redislock.WithLimit(2)
 				r.acquire("a", time.Hour, two)
 				holder := r.acquire("a", time.Hour, two)
-				r.queueFrozenWaiters(0) // subscribes their inbox
+				r.subscribeFrozenInbox()
 				var waiters []<-chan acquired
 				for range 3 {
 					r.queueFrozenPermitWaiters(n, 2, ttl)
@@ -125,22 +127,28 @@ func TestFrozenWaitersBlockAPermitForOneLease(t *testing.T) {
 
 func TestReleaseAfterAnExpirySkipsFrozenWaiters(t *testing.T) {
 	const ttl = 2 * time.Second
-	for _, delay := range []time.Duration{0, 20 * time.Millisecond} { // before and during the check
-		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			ctx, three := t.Context(), redislock.WithLimit(3)
-			r.acquire("a", time.Hour, three)
-			first, second := r.acquire("a", time.Hour, three), r.acquire("a", time.Hour, three)
-			r.queueFrozenWaiters(0)
-			r.queueFrozenPermitWaiters(10, 3, ttl)
-			waiter := waitFor(ctx, r.locker(), "a", ttl, three)
-			time.Sleep(time.Second)
+	for _, limit := range []int{2, 3} { // with 2, the release leaves no holder
+		for _, delay := range []time.Duration{0, 20 * time.Millisecond} { // before and during the check
+			t.Run(fmt.Sprintf("limit %d, after %v", limit, delay), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					ctx, permit := t.Context(), redislock.WithLimit(limit)
+					var holders []*redislock.Lock
+					for range limit {
+						holders = append(holders, r.acquire("a", time.Hour, permit))
+					}
+					r.subscribeFrozenInbox()
+					r.queueFrozenPermitWaiters(10, limit, ttl)
+					waiter := waitFor(ctx, r.locker(), "a", ttl, permit)
+					time.Sleep(time.Second)
 
-			require.NoError(t, first.Release(ctx))
-			time.Sleep(ttl + delay)
-			require.NoError(t, second.Release(ctx))
-			time.Sleep(75*time.Millisecond - delay)
-			servedNow(t, waiter)
-		})
+					require.NoError(t, holders[0].Release(ctx))
+					time.Sleep(ttl + delay)
+					require.NoError(t, holders[1].Release(ctx))
+					time.Sleep(75*time.Millisecond - delay)
+					servedNow(t, waiter)
+				})
+			})
+		}
 	}
 }
 

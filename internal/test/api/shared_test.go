@@ -381,3 +381,17 @@ func TestLateReleaseRemovesExpiredSharedHolder(t *testing.T) {
 		require.Equal(t, time.Hour-time.Second, r.TTL("lock:a"))
 	})
 }
+
+func TestLastReleaseAfterAnExpiryKeepsOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		ctx, lk := t.Context(), r.locker()
+		holder := r.acquireWith(lk, "a", time.Hour, asReader)
+		r.acquire("a", time.Second, asReader).Detach()
+		waiters := []<-chan acquired{lineUp(ctx, r.locker()), lineUp(ctx, lk, asReader), lineUp(ctx, r.locker())}
+		for _, waiter := range waiters {
+			require.Empty(t, waiter)
+			require.NoError(t, holder.Release(ctx))
+			holder = servedNow(t, waiter)
+		}
+	})
+}
