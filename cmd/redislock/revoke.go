@@ -26,6 +26,11 @@ func revoke(o *options, args arguments) error {
 		fmt.Printf("%q is free. It was kept after the end of %s.\n", name, holderName(previous))
 		return nil
 	}
+	if previous.Shared {
+		fmt.Printf("%q is revoked. Each holder is told at its next renewal; the name is free once all have stopped, or when the last lease ends (%s).\n",
+			name, lease(previous))
+		return nil
+	}
 	fmt.Printf("%q is revoked. %s is told at its next renewal; the name is free then, or when the lease ends (%s).\n",
 		name, holder(previous), lease(previous))
 	return nil

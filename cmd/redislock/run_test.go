@@ -309,6 +309,7 @@ func TestSharedAndLimit(t *testing.T) {
 		require.Contains(t, invoke(t, url, subcommand, "a").out.String(), "(shared, holders: 2)")
 		require.Regexp(t, `"shared": true,\s+"holders": 2`, invoke(t, url, subcommand, "-json", "a").out.String())
 	}
+	require.Contains(t, invoke(t, url, "revoke", "a").out.String(), `"a" is revoked. Each holder is told`)
 }
 
 func TestNestedRun(t *testing.T) {
