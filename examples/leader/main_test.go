@@ -8,18 +8,32 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
+
+func build(t *testing.T) string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), "leader.exe") // Windows needs the suffix
+	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return binary
+}
+
+func TestRedisURLIsRejectedWithoutEcho(t *testing.T) {
+	url := "redis://:secret@" + miniredis.RunT(t).Addr()
+	out, err := exec.CommandContext(t.Context(), build(t), "-redis", url).CombinedOutput()
+	require.Error(t, err)
+	assert.Contains(t, string(out), "want host:port")
+	assert.NotContains(t, string(out), "secret")
+}
 
 func TestReplicasTakeOver(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("requires SIGTERM")
 	}
-	binary := filepath.Join(t.TempDir(), "leader")
-	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, ".").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	out, err = exec.CommandContext(t.Context(), binary).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), build(t)).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 
 	leaders := make(map[string]bool)
