@@ -59,7 +59,7 @@ func TestQuorumSharedOperations(t *testing.T) {
 	})
 }
 
-func TestQuorumRemovesAllReaders(t *testing.T) {
+func TestQuorumRevokeAndBreakRemoveAllReaders(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.setClocks(0, time.Minute, time.Hour)
 		q.nodes[2].SetRTT(time.Millisecond) // the latest marker is reported last

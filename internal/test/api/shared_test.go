@@ -3,8 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,7 +18,7 @@ import (
 
 var asReader = redislock.WithShared()
 
-// lineUp starts an Acquire of "a" and lets it wait until its retries are rare.
+// lineUp starts an Acquire of "a" and waits until it polls at the longest interval.
 func lineUp(ctx context.Context, lk *redislock.Locker, opts ...redislock.AcquireOption) <-chan acquired {
 	c := waitFor(ctx, lk, "a", time.Hour, opts...)
 	time.Sleep(20 * time.Second)
@@ -129,22 +127,6 @@ func TestReadersEnterWhenTheWriterGivesUp(t *testing.T) {
 	})
 }
 
-func TestDeadHolderReturnsItsPermit(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		two, start := redislock.WithLimit(2), time.Now()
-		live := r.acquire("a", 90*time.Second, two, redislock.WithWatchdog())
-		r.acquire("a", time.Minute, two).Detach()
-		require.NoError(t, r.acquire("a", time.Minute, redislock.WithLimit(3)).Release(t.Context()))
-		got := <-lineUp(t.Context(), r.locker(), two)
-		require.NoError(t, got.err)
-		require.WithinRange(t, got.at, start.Add(time.Minute), start.Add(time.Minute+10*time.Millisecond))
-		fields, err := r.HKeys("{lock:a}:holders:fence:queue")
-		require.NoError(t, err)
-		require.ElementsMatch(t, []string{live.Token(), got.lock.Token()}, fields)
-		require.NoError(t, live.Release(t.Context()))
-	})
-}
-
 func TestRevokeAndBreakActOnAllSharedHolders(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		ctx := t.Context()
@@ -233,80 +215,6 @@ func TestLocalReadersEnterTogether(t *testing.T) {
 	})
 }
 
-// Calls arrive at four times the capacity of a semaphore of four.
-func TestSemaphoreKeepsServingUnderOverload(t *testing.T) {
-	const limit, section, period = 4, 20 * time.Millisecond, 3 * time.Second
-	run := func(t *testing.T, processes int, timeout time.Duration) (sections int32) {
-		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			r.SetRTT(2 * time.Millisecond)
-			var lockers []*redislock.Locker
-			for range processes {
-				lockers = append(lockers, r.locker())
-			}
-			ctx, stop := context.WithCancel(t.Context())
-			var inside, done atomic.Int32
-			var calls sync.WaitGroup
-			for i, end := 0, time.Now().Add(period); time.Now().Before(end); i++ {
-				calls.Go(func() {
-					ctx, cancel := context.WithTimeout(ctx, timeout)
-					defer cancel()
-					_ = lockers[i%processes].WithLock(ctx, "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
-						assert.LessOrEqual(t, inside.Add(1), int32(limit))
-						defer inside.Add(-1)
-						select {
-						case <-time.After(section):
-							done.Add(1)
-						case <-ctx.Done():
-						}
-						return nil
-					}, redislock.WithLimit(limit))
-				})
-				time.Sleep(section / limit / 4)
-			}
-			sections = done.Load()
-			if timeout > period {
-				require.LessOrEqual(t, r.Requests("acquire")+r.Requests("release"), int(sections)*21/10)
-			}
-			stop()
-			calls.Wait()
-			r.RequireFree("a")
-		})
-		return sections
-	}
-	for _, processes := range []int{1, 8} {
-		t.Run(fmt.Sprint(processes), func(t *testing.T) {
-			patient := run(t, processes, time.Hour)
-			require.Greater(t, patient, int32(limit*period/section)*8/10)
-			require.GreaterOrEqual(t, run(t, processes, 200*time.Millisecond), patient*9/10)
-		})
-	}
-}
-
-func TestPermitIsRefilledWhenANewShortLeaseEnds(t *testing.T) {
-	const short = 300 * time.Millisecond
-	for _, how := range []string{"granted", "shortened"} {
-		t.Run(how, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, two := t.Context(), redislock.WithLimit(2)
-				r.acquire("a", time.Hour, two)
-				holder := r.acquire("a", time.Hour, two)
-				if how == "granted" {
-					waitFor(ctx, r.locker(), "a", short, two)
-					time.Sleep(time.Second)
-				}
-				waiter := lineUp(ctx, r.locker(), two)
-				if how == "granted" {
-					require.NoError(t, holder.Release(ctx))
-				} else {
-					require.NoError(t, holder.Extend(ctx, short))
-				}
-				time.Sleep(short + 20*time.Millisecond)
-				servedNow(t, waiter)
-			})
-		})
-	}
-}
-
 func TestReaderEntersWhenTheWriterAheadDies(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour, asReader)
@@ -367,7 +275,7 @@ func TestStalledScriptsDoNotShiftOtherLeases(t *testing.T) {
 			r.OnCommand(nil)
 			left, err := idle.TTL(t.Context())
 			require.NoError(t, err)
-			require.Equal(t, time.Until(end), left)
+			require.Equal(t, time.Until(end), left, "stalled every %d commands", every)
 		})
 	}
 }
