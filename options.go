@@ -184,6 +184,9 @@ func WithNodeTimeout(d time.Duration) Option {
 // Resume. They override a method's own defaults and any earlier WithDefaults,
 // and are overridden by the options of a call. An invalid value fails each
 // acquisition that does not override it.
+//
+// A call cannot undo a default [WithShared] or [WithLimit], though it can set
+// another limit.
 func WithDefaults(opts ...AcquireOption) Option {
 	return func(o *options) { o.plain, o.withLock = o.plain.with(opts), o.withLock.with(opts) }
 }
@@ -300,7 +303,7 @@ func WithWait(d time.Duration) AcquireOption {
 
 // WithShared acquires a read lock, which is held together with other shared
 // holders and never with an exclusive one. Each holder has its own token, lease
-// and fence.
+// and fence. A limit set by [WithLimit] still applies.
 //
 // All modes wait in one queue, and a shared request does not pass a waiter, so
 // writers do not starve. There is no upgrade: acquiring the name again inside

@@ -265,3 +265,14 @@ func TestPermitIsRefilledWhenANewShortLeaseEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestWithSharedKeepsAnEarlierLimit(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker(redislock.WithDefaults(redislock.WithLimit(1)))
+		r.acquireWith(lk, "a", time.Minute)
+		_, err := lk.TryAcquire(t.Context(), "a", time.Minute, asReader)
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		_, err = lk.TryAcquire(t.Context(), "a", time.Minute, redislock.WithLimit(2))
+		require.NoError(t, err)
+	})
+}
