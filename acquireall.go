@@ -445,7 +445,8 @@ func (s *setAcquisition) awaitReleases(ctx context.Context, grace time.Duration)
 			break
 		}
 	}
-	if ctx.Err() == nil { // otherwise the failing call waits for them once more
+	// If ctx has ended, keep the releases for acquire's deferred cleanup.
+	if ctx.Err() == nil {
 		s.releases = nil
 	}
 }

@@ -1,6 +1,6 @@
 -- Skipping the frozen waiters of a semaphore. An expired permit may have been
 -- granted to a frozen waiter, and each further one would waste another lease.
--- roll.lua does not apply: it empties the queue, which other holders still serve.
+-- roll.lua would empty the queue, which the other holders need when they release.
 --
 -- Instead the waiters are asked to retry within ping_window ms or lose their
 -- tickets. A late waiter regains its place with its next attempt. Meanwhile the
@@ -46,7 +46,8 @@ local function drop_frozen(expired, caller)
     return left
   end
   for _, ticket in ipairs(silent ~= '' and permit_waiters() or {}) do
-    -- The push is for a waiter whose response came while no permit was free.
+    -- A waiter that replied while no permit was free still counts as silent, so ask
+    -- it to queue again.
     if string.find(silent, ticket.token, 1, true) and push(ticket) then withdraw(ticket.text) end
   end
   remove_holder(expired)

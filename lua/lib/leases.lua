@@ -1,7 +1,7 @@
 -- The clock of shared leases. KEYS[4] is a sorted set of tokens, scored by the end
--- of the lease in ms. It may have migrated from a server with another clock. But
--- it expires with its highest score, and migration preserves TTLs, so any gap
--- between the two is the skew.
+-- of the lease in ms. After a migration the scores are in the old server's time,
+-- but the TTL is still right. The set expires with its last lease, so the skew is
+-- its expiry time minus its highest score.
 
 -- include: clock
 
@@ -17,9 +17,9 @@ end
 
 local latest_ms, skew
 
--- Returns f(ms), where ms is the time of the call. Before Redis 7.2, TTLs keep
--- running during a script, and a stall would look like skew. So a call that took
--- over 1 ms is repeated.
+-- Calls f with the current time in ms and returns its result. Before Redis 7.2,
+-- TTLs keep running during a script, and a stall would look like skew. A call that
+-- takes over 1 ms is therefore repeated, so f must be idempotent.
 local function timed(f)
   local result
   for _ = 1, 5 do
@@ -40,13 +40,13 @@ local function lease_clock()
       local left = redis.call('PTTL', KEYS[4])
       return left < 0 and 0 or ms + left - end_at(-1)
     end)
-    -- The gap can be 1 ms off. Steps of 5 ms keep that from accumulating.
+    -- Round to 5 ms, so that an error of 1 ms does not move the leases on each call.
     skew = math.ceil((gap - 1) / 5) * 5
   end
   return now_ms() - skew
 end
 
--- Makes the set expire that many ms after the script's time.
+-- Makes the set expire left ms after the script began.
 local function expire_leases(left)
   timed(function(ms)
     redis.call('PEXPIRE', KEYS[4], string.format('%.0f', math.max(now_ms() + left - ms, 1)))

@@ -45,8 +45,10 @@ end
 -- Grants the lock from the head of the queue for as long as tickets fit, and
 -- drops dead tickets on the way. holders is 0 if the lock may be overwritten.
 -- own is the caller's request, or nil. It needs no push, and if it is not queued,
--- its turn comes at own.place or else last. If a lease has expired, serve first looks
--- for frozen waiters, unless checked is set; own.retry then says when that ends.
+-- its turn comes at own.place or else last.
+--
+-- If a lease has expired, serve first checks for frozen waiters, unless checked is
+-- set. During the check it grants nothing and sets own.retry to the ms left.
 --
 -- serve returns the last ticket that it granted. If that is nil and holders was
 -- 0, the caller must free the lock.
