@@ -177,7 +177,7 @@ func (a *acquisition) accept(g waitq.Grant) (*Lock, error) {
 
 // registration returns the tickets that an attempt queues and withdraws.
 func (a *acquisition) registration(plan waitq.Attempt) (r protocol.Registration) {
-	r.Place = plan.Place
+	r.Place, r.Arrival = plan.Place, plan.Arrival
 	if plan.Inbox != "" {
 		r.Inbox, r.Ticket = plan.Inbox, a.ticket(plan.Inbox)
 	}

@@ -45,6 +45,10 @@ func (t *Ticket) Size() int {
 type Registration struct {
 	Inbox  string
 	Ticket string
-	Place  int64  // arrival on the server's clock in microseconds; 0 means now
+	Place  int64  // from an earlier reply; 0 for the back
 	Stale  string // an earlier ticket to withdraw, or empty
+
+	// Arrival, if set, is a server time in microseconds that overrides Place.
+	// A quorum ignores it, because its nodes have no common clock.
+	Arrival int64
 }

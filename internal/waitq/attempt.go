@@ -1,7 +1,6 @@
 package waitq
 
 import (
-	"cmp"
 	"math/rand/v2"
 	"time"
 
@@ -12,7 +11,8 @@ import (
 // An Attempt describes the acquire request that a waiter should send.
 type Attempt struct {
 	Inbox     string // inbox to name in the ticket; empty for no ticket
-	Place     int64  // score in the Redis queue, in µs; 0 for the back
+	Place     int64  // this process's score in the Redis queue; 0 for the back
+	Arrival   int64  // server time in µs at which the waiter joined, or 0; see Queue.admit
 	Stale     string // inbox of an earlier ticket to withdraw, or empty
 	Unbatched bool   // use a separate round trip
 	Prompt    Source // the handoff or push that caused the attempt, if any
@@ -62,12 +62,12 @@ func (q *Queue) beginAttempt(w *Waiter, in *Inbox, now time.Time) Attempt {
 	a := Attempt{Unbatched: w.unbatched, Prompt: w.prompt}
 	w.prompt = FromReply
 	if w.ticketed.IsZero() {
-		a.Place = w.arrival
+		a.Arrival = w.arrival
 	}
 	if inbox := in.LiveID(); q.head == w && inbox != protocol.NoInbox {
 		w.expectGrant(inbox, now)
 		w.attemptInbox = in
-		a.Inbox, a.Place, a.Stale = inbox, cmp.Or(w.arrival, q.place), w.stale
+		a.Inbox, a.Place, a.Arrival, a.Stale = inbox, q.place, w.arrival, w.stale
 	}
 	if a.Expecting = q.head != w || q.contended || !w.ticketed.IsZero(); a.Expecting {
 		w.prepareSleep()

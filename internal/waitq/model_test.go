@@ -1,6 +1,7 @@
 package waitq
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -755,7 +756,7 @@ func (d *driver) storeWaiter(s *world, t token) {
 func (m *model) attempt(s *world, t token) {
 	d := m.drive(s, m.of[t])
 	a := d.queue.beginAttempt(d.waiter(t), &d.inbox, d.now)
-	q := messageState{kind: acquireRequest, tok: t, ticket: a.Inbox != "", place: uint8(a.Place)}
+	q := messageState{kind: acquireRequest, tok: t, ticket: a.Inbox != "", place: uint8(cmp.Or(a.Arrival, a.Place))}
 	w := &s.w[t]
 	w.queued = w.queued || q.ticket
 	w.awaitingReply = true

@@ -169,3 +169,38 @@ func TestQuorumReadersAndWriters(t *testing.T) {
 		})
 	})
 }
+
+// A reader joins the nodes' queue when the one ahead of it in its process is
+// served. The clock of the node that reported that grant must not set its place.
+func TestQuorumOrderOfReadersIgnoresClocks(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		skew := 10 * time.Minute
+		settle := func() {
+			for range 30 { // a clock that was set does not advance by itself
+				time.Sleep(10 * time.Millisecond)
+				q.setClocks(skew, skew, skew)
+			}
+		}
+		enqueue := func(lk *redislock.Locker, opts ...redislock.AcquireOption) <-chan acquired {
+			defer settle()
+			return waitFor(t.Context(), lk, "a", time.Hour, opts...)
+		}
+		holder := q.acquire("a", time.Hour)
+		handOff := func(next <-chan acquired) {
+			require.NoError(t, holder.Release(t.Context()))
+			settle()
+			holder = servedNow(t, next)
+		}
+
+		a, b := q.locker(), q.locker()
+		a1, writer1 := enqueue(a, asReader), enqueue(q.locker())
+		b1, a2 := enqueue(b, asReader), enqueue(a, asReader)
+		handOff(a1)
+		writer2, b2 := enqueue(q.locker()), enqueue(b, asReader)
+		skew = 0
+		for _, next := range []<-chan acquired{writer1, b1, a2, writer2, b2} {
+			require.Empty(t, b2, "a reader passed a writer")
+			handOff(next)
+		}
+	})
+}
