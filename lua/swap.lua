@@ -2,11 +2,13 @@
 -- extend.lua for the new token. A repeated request finds the old token gone and
 -- only extends.
 --
--- Keys, arguments and replies are those of extend.lua, plus the old token.
+-- Keys, arguments and replies are those of extend.lua, plus the old token. A quorum
+-- adds the floor, rank and nodes of distinct.lua.
 
 -- include: absent
 -- include: standing
 -- include: mint
+-- include: distinct
 
 do
   local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[5]
@@ -24,6 +26,9 @@ do
     else
       redis.call('SET', KEYS[1], token .. string.sub(current, #old + 1), 'PX', ttl)
     end
+  end
+  if ARGV[6] and shared_since(current) and standing(current, token) == 'held' then
+    distinct_fence(token, retention, tonumber(ARGV[6]), tonumber(ARGV[7]), tonumber(ARGV[8]))
   end
 end
 

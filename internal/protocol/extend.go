@@ -14,6 +14,10 @@ type ExtendArgs struct {
 	Grow  bool   // never shorten the lease
 	Adopt bool   // report the fence, metadata and mode
 	From  string // with Adopt, the token to take the lock over from, or empty
+
+	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct.lua.
+	Floor       int64
+	Rank, Nodes int
 }
 
 // Request returns the request that runs the script.
@@ -33,6 +37,9 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	}
 	if a.From != "" {
 		script, args = "swap", append(args, a.From)
+		if a.Nodes > 0 {
+			args = append(args, a.Floor, int64(a.Rank), int64(a.Nodes))
+		}
 	}
 	r := cfg.Scripts[script].Request(timeout, needed, args...)
 	r.Fallback, r.Urgent = fallback, true

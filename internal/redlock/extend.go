@@ -93,9 +93,14 @@ func (op *operation) renew(a backend.ExtendAttempt) *renewal {
 			n.health.probeNow()
 		}
 	}
-	args := protocol.ExtendArgs{Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From}
 	r := &renewal{ballot: op.newBallot(), available: make(map[*node]string)}
-	r.round = op.send(op.quorum.nodes, r.record, same(args.Request(&op.quorum.cfg, op.limit, &op.Keys)))
+	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
+		args := protocol.ExtendArgs{
+			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,
+			Floor: op.bound, Rank: n.rank, Nodes: len(op.states),
+		}
+		return args.Request(&op.quorum.cfg, op.limit, &op.Keys)
+	})
 	if r.from = a.From; r.from != "" {
 		op.track(r.round)
 	}

@@ -6,14 +6,13 @@
 -- 'turn' if the vote is reserved and '-' for a foreign value or a grant.
 
 -- include: turns
--- include: raise
+-- include: distinct
 -- include: describe
 
 local token, retention, shared = ARGV[1], ARGV[4], ARGV[8] == '1'
 local ticket, lifetime, place = ARGV[5], ARGV[6], ARGV[7]
--- polling is set for a waiter that cannot queue. A reader's fence must exceed
--- floor and equal slot modulo nodes.
-local polling, floor, slot, nodes = ARGV[9] == '1', tonumber(ARGV[10]), tonumber(ARGV[11]), tonumber(ARGV[12])
+-- polling is set for a waiter that cannot queue. See distinct.lua for the rest.
+local polling, floor, rank, nodes = ARGV[9] == '1', tonumber(ARGV[10]), tonumber(ARGV[11]), tonumber(ARGV[12])
 
 local function acquire(ARGV)
   -- include: acquire
@@ -30,16 +29,6 @@ local function reserved(value)
     if not (shared and ahead.limit) then return ahead.token == turn.woken and grace_left() or grace + (pause or 0) end
   end
   return pause
-end
-
--- Gives a reader a fence that no other node mints. Concurrent readers could
--- otherwise end up with the same greatest fence.
-local function distinct_fence()
-  local least = math.max(tonumber(last_fence() or now()), floor) + 1
-  local fence = string.format('%.0f', least + (slot - math.fmod(least, nodes)) % nodes)
-  raise_fence(fence, retention)
-  redis.call('HSET', KEYS[5], token, fence .. select(2, holder_record(token)))
-  return fence
 end
 
 if turn.woken == token then turn.woken = '0' end
@@ -65,7 +54,11 @@ elseif string.find(reply, '^0 ') then
 else
   leave(ticket)
   queued = nil
-  if shared then reply = string.gsub(reply, '^%d+', distinct_fence()) else turn.writer = '0' end
+  if shared then
+    reply = string.gsub(reply, '^%d+', distinct_fence(token, retention, floor, rank, nodes))
+  else
+    turn.writer = '0'
+  end
 end
 advance({token = token, shared = shared, more = wait and time_to(turn.paused, long_pause.length)})
 if failed(reply) then return reply end

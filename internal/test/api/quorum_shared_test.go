@@ -113,6 +113,30 @@ func TestQuorumReadersHaveDistinctFences(t *testing.T) {
 	})
 }
 
+func TestQuorumResumedReadersHaveDistinctFences(t *testing.T) {
+	inDegradedQuorum(t, 4, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
+		q.setClocks(make([]time.Duration, len(q.nodes))...)
+		var readers []*redislock.Lock
+		for _, lk := range lockers {
+			reader, err := lk.TryAcquire(t.Context(), "a", time.Minute, asReader)
+			require.NoError(t, err)
+			readers = append(readers, reader)
+		}
+		seen := make(map[int64]bool)
+		for range 10 {
+			fakeredis.Concurrently(len(lockers), func(i int) {
+				var err error
+				readers[i], err = lockers[i].Resume(t.Context(), "a", readers[i].Detach(), time.Minute, redislock.WithNewToken())
+				assert.NoError(t, err)
+			})
+			for _, reader := range readers {
+				require.False(t, seen[reader.Fence()], "two readers have the same fence")
+				seen[reader.Fence()] = true
+			}
+		}
+	})
+}
+
 func TestQuorumReadersAndWriters(t *testing.T) {
 	const writers = 2
 	test := func(t *testing.T, lockers []*redislock.Locker, duration time.Duration) {
