@@ -330,6 +330,9 @@ func WithLimit(n int) AcquireOption {
 // WithNewToken makes [Locker.Resume] replace the token and mint a new fence, so
 // that only one Resume of a token succeeds. Use it when the token may be delivered
 // twice, as through a message queue. Other calls ignore it.
+//
+// Redis does not remember replaced tokens. A delayed request of the original
+// acquisition can take the lock again, and a second Resume can then succeed.
 func WithNewToken() AcquireOption {
 	return func(o *acquireOptions) { o.newToken = true }
 }
