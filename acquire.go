@@ -300,10 +300,11 @@ func (a *acquisition) emitResult(ctx context.Context, lock *Lock, err error) (*L
 // not hold it. It blocks and validates its arguments like [Locker.TryAcquire].
 //
 // Every Resume of a token succeeds, with the same fence, unless [WithNewToken]
-// is given. Releasing one handle of a token ends the others with [ErrLost]: at
-// once within a Locker, and elsewhere at their next request. Resume returns
-// [ErrReleased] if this Locker has sent a release of the token that may still
-// take effect.
+// is given. On a quorum the fence may grow.
+//
+// Releasing one handle of a token ends the others with [ErrLost]: at once within
+// a Locker, and elsewhere at their next request. Resume returns [ErrReleased] if
+// this Locker has sent a release of the token that may still take effect.
 //
 // After an error the lock is left to its lease, which may have been set to ttl.
 // If WithNewToken has already replaced the token, the lock is released.

@@ -61,8 +61,9 @@ if since and KEYS[4] then
 end
 if not state then return not_held('0') end
 
--- An expired lease may have gone to a frozen waiter, and more may be queued.
--- Waking the waiters to a free lock makes them register again (roll.lua).
+-- An expired holder may have been a frozen waiter, with others behind it. Free the
+-- lock and wake the waiters, so that they register again (roll.lua). As after any
+-- expiry, they cannot do so while the slot is migrating.
 if others_expired then
   -- include: heir
   if first_waiter() then

@@ -1,6 +1,7 @@
 -- Moves the lock from an old token to a new one with a new fence, and continues as
 -- extend.lua for the new token. A repeated request finds the old token gone and
--- only extends.
+-- only extends. A quorum's reader gets a new fence each time, to stay above the
+-- bound of a late handback.
 --
 -- Keys, arguments and replies are those of extend.lua, plus the old token. A quorum
 -- adds the floor, rank and nodes of distinct.lua.

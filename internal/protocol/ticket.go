@@ -45,7 +45,7 @@ func (t *Ticket) Size() int {
 type Registration struct {
 	Inbox  string
 	Ticket string
-	Place  int64  // from an earlier reply; 0 for the back
+	Place  int64  // queue score from an earlier reply; 0 for the back
 	Stale  string // an earlier ticket to withdraw, or empty
 
 	// Arrival, if set, is a server time in microseconds that overrides Place.

@@ -46,7 +46,7 @@ local function lease_clock()
   return now_ms() - skew
 end
 
--- Makes the set expire left ms after the script began.
+-- Sets the TTL of the set in ms, counted from the start of the script.
 local function expire_leases(left)
   timed(function(ms)
     redis.call('PEXPIRE', KEYS[4], string.format('%.0f', math.max(now_ms() + left - ms, 1)))
