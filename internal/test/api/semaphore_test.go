@@ -145,7 +145,11 @@ func TestReleaseAfterAnExpirySkipsFrozenWaiters(t *testing.T) {
 					require.NoError(t, holders[0].Release(ctx))
 					time.Sleep(ttl + delay)
 					require.NoError(t, holders[1].Release(ctx))
-					time.Sleep(75*time.Millisecond - delay)
+					wait := 75*time.Millisecond - delay
+					if limit == 2 { // the release starts a new 50 ms window, and retries add up to 6 ms
+						wait = 56 * time.Millisecond
+					}
+					time.Sleep(wait)
 					servedNow(t, waiter)
 				})
 			})
