@@ -331,8 +331,8 @@ func WithLimit(n int) AcquireOption {
 // that only one Resume of a token succeeds. Use it when the token may be delivered
 // twice, as through a message queue. Other calls ignore it.
 //
-// There is one exception: a delayed request of the original acquisition can take
-// the lock again with the old token, which can then be resumed once more.
+// In rare cases a second Resume still succeeds, because a delayed request of the
+// original acquisition has taken the lock again with the old token.
 func WithNewToken() AcquireOption {
 	return func(o *acquireOptions) { o.newToken = true }
 }

@@ -21,7 +21,7 @@ func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
 
 // admit starts the attempts of the shared waiters from w on that fit beside the
 // holders that g reports. Each sends its time of arrival, so that it goes ahead
-// of exactly those tickets that came later.
+// of exactly those tickets that came later. A quorum queues it at the back.
 //
 // Under overload, a waiter that has a deadline and does not fit queues at the
 // back instead. Processes then take turns, which lets choose predict the wait.
