@@ -71,15 +71,33 @@ func (m *Migration) Finish(t testing.TB) {
 	m.wait(t)
 }
 
-// wait blocks until all nodes agree on the new owner.
+// wait blocks until all nodes agree on the new owner and its config epoch. A node
+// that imported the slot before learning of that epoch might not exceed it, and
+// the two would then redirect to each other forever.
 func (m *Migration) wait(t testing.TB) {
 	t.Helper()
+	id := m.To.id(t)
 	m.cluster.waitForOwner(t, m.key, readyTimeout, func(owner *Server) error {
 		if owner != m.To {
 			return fmt.Errorf("%s is still the primary", owner.Addr())
 		}
-		return nil
+		_, err := agreed(m.cluster.nodes, func(s *Server) (string, error) { return s.configEpoch(id) })
+		return err
 	})
+}
+
+// configEpoch returns the config epoch of the node with the given ID, as s knows it.
+func (s *Server) configEpoch(id string) (string, error) {
+	nodes, err := s.try(probeTimeout, "cluster", "nodes")
+	if err != nil {
+		return "", err
+	}
+	for line := range strings.Lines(nodes.(string)) {
+		if fields := strings.Fields(line); len(fields) > 6 && fields[0] == id {
+			return fields[6], nil
+		}
+	}
+	return "", fmt.Errorf("unknown node %s", id)
 }
 
 func (m *Migration) assignSlot(t testing.TB, s *Server) {
