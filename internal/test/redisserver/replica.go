@@ -27,6 +27,12 @@ func StartReplicated(t testing.TB, replicas int, opts ...Option) (*Server, []*Se
 			return servers[0].checkReplicas(i + 1)
 		})
 	}
+	// A replica that has loaded its copy may get no writes for another second.
+	// PUBLISH advances the replication offset without leaving a key.
+	servers[0].Do(t, "publish", "redisserver:sync", "")
+	eventually(t, readyTimeout, "replicas receive writes", servers, func() error {
+		return servers[0].checkReplicas(replicas)
+	})
 	return servers[0], servers[1:]
 }
 
