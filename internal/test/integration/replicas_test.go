@@ -163,7 +163,8 @@ func TestServerReplicasHaveTheLock(t *testing.T) {
 	t.Run("reply lost", func(t *testing.T) {
 		lk := r.replicatedLocker(t, 1, soon, shortTimeouts)
 		for loss, action := range lossy {
-			for what, match := range map[string]redisserver.Match{"script": scripts, "WAIT": wait} {
+			// Match acquisitions only: earlier locks are still being cleaned up.
+			for what, match := range map[string]redisserver.Match{"script": r.op("acquire"), "WAIT": wait} {
 				name := loss + " " + what
 				rule := r.relay.Once(match, action)
 				lock, err := lk.TryAcquire(ctx, name, time.Minute)
