@@ -333,7 +333,7 @@ func (lk *Locker) pushed(payload string) {
 	case !ok || lk.queues.Pushed(token, g):
 	case g.Fence > 0:
 		lk.backend.Pushed(token) // its waiter has given up
-	default:
+	case g.Server == 0: // other prompts are for waiters only
 		lk.promptToken(token)
 	}
 }

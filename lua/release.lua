@@ -68,7 +68,7 @@ if others_expired then
   -- include: heir
   if first_waiter() then
     redis.call('DEL', KEYS[1])
-    announce_lease('0', 0)
+    announce_lease('0', -1)
     return found
   end
 end

@@ -16,7 +16,7 @@ import (
 // a plausible grant falls within the wait.
 func FuzzPushes(f *testing.F) {
 	const registered = int64(1_800_000_000_000_000)
-	for _, payload := range []string{"", "t 0 0", "t 12 34", "t 12 34 5", "a b c", "a -1 2", "t 1800000000100000 1800000000100000", "t 9223372036854775807 9223372036854775807", "t 9223372036854775807 -9223372036854775808", " t\t1\n2"} {
+	for _, payload := range []string{"", "t 0 0", "t 0 -1", "t 12 34", "t 12 34 5", "a b c", "a -1 2", "t 1800000000100000 1800000000100000", "t 9223372036854775807 9223372036854775807", "t 9223372036854775807 -9223372036854775808", " t\t1\n2"} {
 		for _, server := range []int64{0, 1, registered} {
 			f.Add(payload, server, int64(time.Second))
 		}

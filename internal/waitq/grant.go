@@ -28,8 +28,9 @@ const (
 )
 
 // ParseGrant parses the message "token fence time[ holders]" that the scripts
-// publish. A fence of 0 is not a grant but a request to retry: at once if time
-// is 0, and otherwise when a lease of that many milliseconds has ended.
+// publish. A fence of 0 is not a grant but a request to retry: after time
+// milliseconds if that is positive, and otherwise at once. A time of 0 also
+// asks a holder to check its lock.
 func ParseGrant(payload string) (token string, g Grant, ok bool) {
 	token, numbers, _ := strings.Cut(payload, " ")
 	fence, server, _ := strings.Cut(numbers, " ")

@@ -17,7 +17,10 @@ func (ins *Inboxes) UseQuorum(nodes []transport.Subscriber) {
 	// A message to a waiter's proxy (lua/lib/turns.lua) has a marker in front.
 	config.Received = func(payload string) {
 		token, _, _ := strings.Cut(strings.TrimPrefix(payload, protocol.RollMarker), " ")
-		ins.Received(token + " 0 0")
+		if payload != token+" 0 0" { // only this form prompts a holder
+			payload = token + " 0 -1"
+		}
+		ins.Received(payload)
 	}
 	config.Changed = func(_ *Inbox, live bool) {
 		if live == group.isLive() {

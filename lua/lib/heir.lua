@@ -28,7 +28,7 @@ local function make_heir(text)
 end
 
 -- Tells the waiters from the given rank on that the name is taken for left ms.
--- Older clients read this message as a request to retry.
+-- They retry at once if left is -1, and older clients always do.
 local function announce_lease(rank, left)
   for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], rank, '999')) do
     local waiter = parse_ticket(text)

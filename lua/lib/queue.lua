@@ -46,7 +46,7 @@ end
 -- Pushes "fence time[ holders]" to a waiter, or asks it to retry if grant is nil.
 -- It reports whether the server allowed that.
 local function push(ticket, grant)
-  return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 0')))
+  return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 -1')))
 end
 
 -- Queues a ticket at place, unless it is queued already, and reports success.

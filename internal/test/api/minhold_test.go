@@ -655,7 +655,10 @@ func TestKeepScript(t *testing.T) {
 		for i := range 20 {
 			message, err := sub.ReceiveMessage(t.Context())
 			require.NoError(t, err)
-			retryIn := min(i, 1) * 60000 // only the first retries at once
+			retryIn := 60000
+			if i == 0 {
+				retryIn = -1 // at once
+			}
 			require.Equal(t, fmt.Sprintf("lock:inbox:x%d t%[1]d 0 %d", i, retryIn), message.Channel+" "+message.Payload)
 		}
 		<-end

@@ -19,6 +19,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/redlock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/memnet"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -314,4 +315,24 @@ func TestQuorumKeepsServingUnderOverload(t *testing.T) {
 			require.Greater(t, hurried, 0.9*patient)
 		})
 	}
+}
+
+// Every node wakes the next waiter, which may hold the lock by the time the
+// slowest one does.
+func TestQuorumLateWakeupCausesNoRenewal(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		w := &eventRecorder{}
+		holder := q.acquire("a", time.Minute)
+		waiter := waitFor(t.Context(), q.locker(w.option()), "a", time.Minute, redislock.WithWatchdog())
+		time.Sleep(20 * time.Millisecond)
+		slow := q.nodes[2].Net
+		slow.Hold(true, memnet.ToClient)
+		require.NoError(t, holder.Release(t.Context()))
+		got := <-waiter
+		require.NoError(t, got.err)
+		slow.Unstall()
+		time.Sleep(time.Second)
+		require.Equal(t, []redislock.EventKind{redislock.EventAcquired}, w.kinds())
+		require.NoError(t, got.lock.Release(t.Context()))
+	})
 }

@@ -579,7 +579,7 @@ func TestSkippedWaiterIsNotified(t *testing.T) {
 		require.NoError(t, lock.Release(t.Context()))
 		message, err := elsewhere.ReceiveMessage(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, "lock:inbox:elsewhere passed 0 0", message.Channel+" "+message.Payload)
+		require.Equal(t, "lock:inbox:elsewhere passed 0 -1", message.Channel+" "+message.Payload)
 	})
 }
 

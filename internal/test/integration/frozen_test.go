@@ -293,7 +293,7 @@ func TestServerLongQueueDrainsInBoundedTime(t *testing.T) {
 	assert.Empty(t, info.Token, "the key should have no owner while waiters re-register")
 	notified := 0
 	for message := range monitor.Channel() {
-		assert.Equal(t, fmt.Sprintf("token%d 0 0", notified), message.Payload)
+		assert.Equal(t, fmt.Sprintf("token%d 0 -1", notified), message.Payload)
 		if notified++; notified == 1000 {
 			break
 		}
