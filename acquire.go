@@ -26,9 +26,9 @@ import (
 // Acquire returns within 50 ms of the end of ctx. The error then matches
 // ctx.Err(), and also [ErrNotAcquired] if the lock was last seen held. A failed
 // call leaves no lock behind. It withdraws from Redis before it returns if
-// there is time, and otherwise in the background; see [Locker.Drain]. That
-// takes one or two round trips, or about a second after an outage of up to 15
-// seconds.
+// there is time, and otherwise in the background; see [Locker.Drain].
+// Withdrawing takes one or two round trips. If Redis is down for up to 15
+// seconds, the withdrawal completes about a second after Redis returns.
 //
 // Calls on one Locker are served in order of arrival, and Lockers take turns.
 // Under overload, a call that is not expected to be served before its deadline

@@ -187,8 +187,8 @@ func (s *setAcquisition) acquire(ctx context.Context) (err error) {
 				// free ones that might have to be released again.
 				batch = refused[1:min(len(refused), 1+s.batchSize())]
 			}
-			// After a long wait an outage may be to blame, and is waited out. With
-			// a very short TTL, even the call's own requests take longer than that.
+			// A long wait may mean an outage, so forget earlier losses. The
+			// floor is for TTLs shorter than the call's own requests.
 			if time.Since(start) > max(s.ttl, time.Second) {
 				losses = 0
 			}
@@ -342,8 +342,8 @@ func (s *setAcquisition) wait(ctx context.Context, i int) (kept bool, err error)
 	return kept, err
 }
 
-// acquireOne waits for one name. Acquire fails if its first request meets an
-// outage, but for the set that request may not be the first.
+// acquireOne waits for one name. Unlike Acquire, it waits out an outage that
+// hits its first request, if Redis has already replied to the set.
 func (s *setAcquisition) acquireOne(ctx context.Context, e *setEntry) error {
 	var backoff transport.Backoff
 	for {

@@ -83,10 +83,10 @@ type Error struct {
 	Key string // prefix + name
 
 	// Holder describes the holder if Err matches [ErrNotAcquired], without its
-	// token or the queue. It comes from the last reply that the Locker
-	// received, so the lease may have been renewed since, and is zero if the
-	// holder is unknown. On a quorum, a majority must report the same metadata,
-	// and Fence and Since are zero.
+	// token or the queue. It is zero if the holder is unknown. It comes from
+	// the last reply that the Locker received, so the lease may have been
+	// renewed since. On a quorum, a majority must report the same metadata, and
+	// Fence and Since are zero.
 	Holder Info
 
 	Err error

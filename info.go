@@ -27,9 +27,9 @@ type Info struct {
 
 	// Since is when the lock was granted, by the server's clock. Extending the
 	// lease does not change it. It is derived from the fencing token, so it can
-	// be too late if the clock was set back, and by a node timeout on a quorum.
-	// It is zero if the name is free, has no fence record, or is held by
-	// another library.
+	// be too late: after the clock was set back, or by up to a node timeout on
+	// a quorum. It is zero if the name is free, has no fence record, or is held
+	// by another library.
 	Since time.Time
 
 	// Waiters is the number of Lockers in the queue. It includes those that

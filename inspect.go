@@ -163,10 +163,10 @@ func isUnlisted(err error) bool {
 // as soon as the holder's contexts have ended, so work that is slow to stop can
 // overlap with the next holder. Revoke also cancels a [WithMinHold] period.
 //
-// A watchdog renews every third of the TTL, and at once if it belongs to this
-// Locker or to one that is waiting for any lock. A holder without a watchdog
-// may never find out, and another library never does; the name is then freed
-// when the lease ends. Use [Locker.Break] for a key without an expiry.
+// A holder with a watchdog finds out within a third of the TTL, or at once if
+// its Locker is this one or is waiting for any lock. A holder without a
+// watchdog may never find out, and another library never does; the name is then
+// freed when the lease ends. Use [Locker.Break] for a key without an expiry.
 //
 // Revoke returns the previous state of the lock, without the token. If the lock
 // is free, the error matches [ErrNotHeld]. Revoking a revoked lock succeeds. If
@@ -192,8 +192,9 @@ func (lk *Locker) Revoke(ctx context.Context, name string) (Info, error) {
 // token, and none of its calls affects the new holder.
 //
 // Break blocks and returns as [Locker.Revoke] does. Calling it again after an
-// error may break the next holder's lock. Its own retries cannot, because they
-// name the holder that it saw first, unless all holders store the same value.
+// error may break the next holder's lock. Retries within one call name the
+// value that Break saw first, so they spare the next holder unless it stores
+// the same value.
 func (lk *Locker) Break(ctx context.Context, name string) (Info, error) {
 	return lk.remove(ctx, opBreak, name, scripts["break"])
 }

@@ -246,7 +246,7 @@ func (l *Lock) cause() error {
 	if !errors.Is(cause, ErrReleased) {
 		return cause
 	}
-	// Few callers ask, so a release does not allocate the large Error itself.
+	// The Error is large and rarely needed, so Release does not allocate it.
 	if l.released.Load() == nil {
 		l.released.CompareAndSwap(nil, &Error{Op: opHold, Key: l.spec.Keys.Lock, Err: ErrReleased})
 	}

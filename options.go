@@ -106,8 +106,8 @@ func WithLogger(logger *slog.Logger) Option {
 //
 // f runs after the event has taken effect and may call the Locker and its
 // locks. If it blocks, it delays only the reporting call or later background
-// events. If it panics, the panic is logged. Background events beyond a backlog
-// of 32768, and renewals beyond half that, are dropped with a warning.
+// events. If it panics, the panic is logged. Background events are dropped with
+// a warning once the backlog reaches 16384, or 32768 for a lock's last event.
 func WithObserver(f func(ctx context.Context, e Event)) Option {
 	return func(o *options) {
 		if f != nil {
@@ -152,10 +152,10 @@ func WithPollInterval(d time.Duration) Option {
 // another replica may be promoted, and renewals and releases are not
 // acknowledged.
 //
-// Acquisitions are acknowledged in batches, two at a time per server, which
-// succeed or fail together and never delay renewals or releases. A handoff or a
-// Cluster costs one more round trip. WithReplicas panics if n is negative or
-// timeout is not positive.
+// Acquisitions share a WAIT in batches, each of which succeeds or fails as a
+// whole. Two batches per server run at a time, and they never delay renewals or
+// releases. A handoff or a Cluster costs one more round trip. WithReplicas
+// panics if n is negative or timeout is not positive.
 func WithReplicas(n int, timeout time.Duration) Option {
 	if n < 0 {
 		panic(fmt.Sprintf("redislock: WithReplicas(%d): must not be negative", n))
@@ -170,10 +170,10 @@ func WithReplicas(n int, timeout time.Duration) Option {
 // should be well above the round trip and well below the TTL, since an attempt
 // can take it twice and uses up validity meanwhile.
 //
-// The timeout starts when the request is written. Unless a server has just
-// failed, it gets up to 8 timeouts to set up a connection, and one more for every
-// 16 concurrent calls, up to 15. Less than 1 ms counts as 1 ms. WithNodeTimeout
-// panics unless d is positive.
+// The timeout starts when the request is written. A server that has not just
+// failed also gets up to 8 timeouts to set up a connection. Under load, it gets
+// an extra timeout for every 16 concurrent calls, at most 15 times. Less than
+// 1 ms counts as 1 ms. WithNodeTimeout panics unless d is positive.
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
 	d = min(max(d, minNodeTimeout), protocol.MaxLease)
@@ -252,8 +252,8 @@ func (o acquireOptions) check(quorum bool) error {
 }
 
 // WithWatchdog renews the lease every third of its TTL until the lock is
-// released or lost. It is the default only in WithLock and WithLocks. Check the
-// error of Release even with a watchdog.
+// released or lost. It is the default only in WithLock, WithLocks and Once.
+// Check the error of Release even with a watchdog.
 //
 // A watchdog uses a goroutine only while it renews. With thousands of locks,
 // the first renewal may come up to half an interval early to spread the load.

@@ -134,8 +134,9 @@ func (l *Lock) releaseInline(ctx context.Context, r *release) {
 	})
 }
 
-// releaseAsync runs r in the background. A goroutine costs more than the
-// request, so the first attempt does without one if the backend allows it.
+// releaseAsync runs r in the background. If the backend allows it, the first
+// attempt uses a callback, because a goroutine that waits for the reply would
+// cost more than the request.
 //
 // Attempts have no timeout besides the client's. Only the first reply can show
 // that the lock was lost, so it must not be discarded for being slow.

@@ -26,7 +26,7 @@ const (
 )
 
 // A watchdog renews the lease of a lock. Between renewals it is only a timer,
-// because a goroutine would take five times the memory of the lock itself.
+// because a goroutine would take more memory than the lock itself.
 //
 // The methods that adjust, query or stop a watchdog accept a nil receiver.
 type watchdog struct {

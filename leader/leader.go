@@ -45,9 +45,9 @@ type term struct {
 }
 
 // New returns a candidate for the named lock. ttl is the leader's lease, and so
-// the time for which a crash can leave the service without one. opts are those
-// of [redislock.Locker.WithLock]; use [redislock.WithMetadata] to name the
-// candidate.
+// the time for which a crash can leave the service without a leader. opts are
+// those of [redislock.Locker.WithLock]; use [redislock.WithMetadata] to name
+// the candidate.
 //
 // New sends nothing and leaves validation to Run. It panics if locker is nil.
 func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) *Election {

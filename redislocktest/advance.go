@@ -15,7 +15,7 @@ const maxAhead = 100 * 365 * 24 * time.Hour
 // each exclusive or shared holder depends on how it renews:
 //
 //   - A holder with a watchdog keeps its lock. Its lease ages only while Redis
-//     is down and beyond [redislock.WithMaxHold].
+//     is down or after the [redislock.WithMaxHold] limit.
 //   - Without a watchdog the lease ages by d, even if the program would have
 //     extended it.
 //   - The holders of [Redis.Hold] and [Redis.HoldShared] crash. Their leases end,

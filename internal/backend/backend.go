@@ -1,4 +1,5 @@
-// Package backend defines where locks are stored, and implements it for one Redis.
+// Package backend defines the interface to lock storage and implements it for
+// one Redis.
 package backend
 
 import (

@@ -56,7 +56,8 @@ func ParseInspect(reply string) (InspectReply, error) {
 func (r InspectReply) TTL() time.Duration { return max(duration(r.Left), -1) }
 
 // Removable reports whether there is a holder or a minimum hold to remove. A
-// re-registration marker expires in a moment; one without expiry is not ours.
+// re-registration marker is neither, and is about to expire. Without an expiry,
+// though, it must be another library's token.
 func (r InspectReply) Removable() bool {
 	return r.Left != -2 && (r.Left == -1 || ParseValue(r.Value).Marker != RollMarker)
 }

@@ -50,8 +50,9 @@ func (op *operation) commit(b *ballot) (int64, error) {
 		switch f, voted := b.fences[n]; {
 		case f == args.Fence:
 			recorded++
-		// A slower voter can stand in for one that fails now. In a later ballot
-		// it might hold only an earlier vote, whose lease ends sooner.
+		// A node that has yet to vote can replace one that fails now, but only
+		// in the first ballot. In a later one it might hold just an earlier
+		// vote, whose lease ends sooner.
 		case voted, b.number == 1 && b.votes[i].pending && !n.health.suspect():
 			behind = append(behind, n)
 		}

@@ -71,9 +71,10 @@ func (c *claim) recordRelease(r *round) [][]*transport.Call {
 	return c.releases
 }
 
-// lostBeforeRelease reports whether no attempt found the token on a majority.
-// A retry finds nothing either way, so it waits for the earlier replies beyond
-// the node timeout, until the client gives up on them.
+// lostBeforeRelease reports whether no attempt found the token on a majority. A
+// retry finds nothing whether the lock was lost or already released, so only
+// the earlier replies can tell. It waits for them past the node timeout, until
+// the client gives up.
 func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.Call) (lost, revoked bool) {
 	q := c.quorum
 	finished := make(chan int, len(attempts)*len(q.nodes))

@@ -16,8 +16,8 @@ const (
 	// BurstSize is the queue length that starts an extra round trip, up to a
 	// total of BurstTrips. Redis replies only after it has executed a whole
 	// batch, so with a few large batches the server and the callers would take
-	// turns idling.
-	// Batches that wait for replicas hold their connections too long to burst.
+	// turns idling. Batches that wait for replicas hold their connections too
+	// long to burst.
 	BurstSize  = 16
 	BurstTrips = 6
 	// BatchSize limits the requests in a batch, and batchArgs their arguments,
