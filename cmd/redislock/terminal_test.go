@@ -206,6 +206,20 @@ func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 	require.Equal(t, before, done())
 }
 
+// The first thing that the job does is to stop its process group, as reading the
+// terminal from the background would.
+func TestJobStoppedAtStartNeverResumes(t *testing.T) {
+	t.Parallel()
+	url, dir := startMiniredis(t), t.TempDir()
+	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
+	s.send("cd " + dir + "; redislock run -ttl 2s a -- sh -c 'kill -STOP 0; echo >resumed'\n")
+	s.waitFor("]+  Stopped")
+	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, tick)
+	s.send("fg; echo status $?\n")
+	s.waitFor("status 74")
+	require.NoFileExists(t, filepath.Join(dir, "resumed"))
+}
+
 func TestBackgroundJobReadsAfterFg(t *testing.T) {
 	t.Parallel()
 	s := startOnTerminal(t, startMiniredis(t), "bash", "--norc", "--noediting", "-i")
@@ -295,8 +309,6 @@ func TestCtrlZIsIgnoredWithoutShell(t *testing.T) {
 	t.Parallel()
 	s := startOnTerminal(t, startMiniredis(t), program(), "run", "a", "--", "env", echoVariable+"=1", os.Args[0])
 	s.waitFor("ready")
-	require.NoError(t, s.Process.Signal(unix.SIGUSR1))
-	s.waitFor("got user") // so the guard has finished starting the job
 	s.send("\x1atyped\n")
 	s.waitFor("read typed")
 }

@@ -1,10 +1,10 @@
 // Package job runs a command so that it cannot outlive a lease.
 //
-// Up to three processes cooperate:
+// These processes cooperate:
 //
 //	supervisor    the caller; holds the lock and reports each renewal
-//	├─ guard      starts the command and ends the job before the lease ends
-//	│  └─ command
+//	├─ guard      ends the job before the lease ends
+//	│  └─ starter becomes the command once the lock is held
 //	└─ witness    only on a terminal; detects signals sent to the whole group
 //
 // The job is the command and those of its descendants that do not call setsid.
@@ -12,6 +12,10 @@
 // The guard has its own session and never talks to Redis or writes to a
 // standard stream, so whatever kills, stops or blocks the supervisor leaves it
 // running. If the guard dies instead, the supervisor kills the job.
+//
+// The command must inherit the caller's session. If the guard forked it, the
+// guard could leave that session only afterwards, and an early Ctrl-Z would stop
+// them both. So it forks the starter and leaves before the lock is requested.
 //
 // On a terminal the command stays in the caller's process group, as it does
 // under flock(1). A terminal has only one foreground group, so a separate group

@@ -5,13 +5,13 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// A request is a message from the supervisor to the guard.
+// A request is a message from the supervisor to the guard, which passes Start
+// on to the starter.
 type request struct {
 	Start     *Spec
 	OwnGroup  bool // with Start: the command leads a new process group
@@ -48,14 +48,24 @@ type guard struct {
 }
 
 func runGuard(supervisor *conn) {
-	// The parent-death signal is tied to the thread that starts the command.
+	// The starter's parent-death signal is tied to the thread that forks it.
 	runtime.LockOSThread()
 	adoptOrphans()
-	signals := catchSignals()
+	catchSignals(Forwarded) // the supervisor decides what they mean
 	g := &guard{supervisor: supervisor, requests: make(chan request, 16), tree: newTree(), exitedAt: never, termAt: never}
-	supervisor.send(true)
+	starter, err := startHelper(starterName)
+	if err != nil {
+		supervisor.ready(err)
+		return
+	}
+	// Leave the session now that the starter has inherited it. A new process
+	// group is not enough: the kernel would treat the guard as a job-control
+	// shell, and let Ctrl-Z stop a group that no shell can continue.
+	_, _ = unix.Setsid() // fails only for a group leader
+	g.tree.command = starter.pid
+	supervisor.ready(nil)
 	go g.readRequests()
-	supervisor.send(g.run(signals))
+	supervisor.send(g.run(starter.conn))
 }
 
 // readRequests treats the death of the supervisor as a request to terminate.
@@ -70,54 +80,56 @@ func (g *guard) readRequests() {
 	}
 }
 
-// run runs the job and returns its final event.
-func (g *guard) run(signals <-chan os.Signal) Event {
-	// A lease that is already about to end must be renewed first.
-	for g.spec == nil || now() >= g.lease.Term || len(signals) > 0 {
-		var r request
-		select {
-		case r = <-g.requests:
-		case s := <-signals:
-			r.Forward = &Signal{Number: s.(unix.Signal)}
-		}
-		switch {
+// run runs the job and returns its last event.
+func (g *guard) run(starter *conn) Event {
+	if s := g.awaitStart(); s != 0 {
+		_ = unix.Kill(g.tree.command, unix.SIGKILL)
+		_, _ = unix.Wait4(g.tree.command, nil, 0, nil)
+		return Event{Kind: Exited, Signal: s}
+	}
+
+	g.supervisor.send(Event{Kind: Started, PID: g.tree.command})
+	var failure Event // set if the command did not start
+	executed := make(chan struct{})
+	go func() {
+		defer close(executed)
+		starter.send(request{Start: g.spec, OwnGroup: g.tree.ownGroup})
+		starter.receive(&failure)
+	}()
+	// A signal forwarded before exec would be lost, so wait for that. But the
+	// starter may be stopped, and must not outlast the lease either.
+	select {
+	case <-executed:
+	case <-time.After(time.Duration(g.lease.Term - now())):
+	}
+	g.supervise()
+
+	<-executed
+	switch {
+	case failure.Kind != 0:
+		return failure
+	case g.status.Signaled():
+		return Event{Kind: Exited, Signal: g.status.Signal()}
+	}
+	return Event{Kind: Exited, Status: g.status.ExitStatus()}
+}
+
+// awaitStart waits for the start request and a lease that is not about to end.
+// It returns 0, or the signal that canceled the job.
+func (g *guard) awaitStart() unix.Signal {
+	for g.spec == nil || now() >= g.lease.Term {
+		switch r := <-g.requests; {
 		case r.Terminate:
-			return Event{Kind: Exited, Signal: unix.SIGTERM}
+			return unix.SIGTERM
 		case r.Forward != nil && r.Forward.Terminates():
-			return Event{Kind: Exited, Signal: r.Forward.Number}
+			return r.Forward.Number
 		case r.Start != nil:
 			g.spec, g.tree.ownGroup = r.Start, r.OwnGroup
 		case r.Lease != nil:
 			g.lease = *r.Lease
 		}
 	}
-	if err := g.start(); err != nil {
-		errno := unix.EINVAL
-		errors.As(err, &errno)
-		return Event{Kind: StartFailed, Errno: errno}
-	}
-	g.supervise()
-	if g.status.Signaled() {
-		return Event{Kind: Exited, Signal: g.status.Signal()}
-	}
-	return Event{Kind: Exited, Status: g.status.ExitStatus()}
-}
-
-func (g *guard) start() error {
-	attr := &syscall.SysProcAttr{Setpgid: g.tree.ownGroup}
-	dieWithParent(attr)
-	pid, err := syscall.ForkExec(g.spec.Path, g.spec.Args,
-		&syscall.ProcAttr{Env: g.spec.Env, Files: []uintptr{0, 1, 2}, Sys: attr})
-	if err != nil {
-		return err
-	}
-	// Leave the session now that the command has inherited it. A new process
-	// group is not enough: the kernel would treat the guard as a job-control
-	// shell, and let Ctrl-Z stop a group that no shell can continue.
-	_, _ = unix.Setsid() // fails only for a group leader
-	g.tree.command = pid
-	g.supervisor.send(Event{Kind: Started, PID: pid})
-	return nil
+	return 0
 }
 
 // supervise enforces the deadlines until the job is over.

@@ -2,6 +2,7 @@ package job
 
 import (
 	"encoding/gob"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,16 +16,17 @@ import (
 // avoid "redislock" so that killing the supervisor by name spares them.
 const (
 	guardName   = "lock-guard"
+	starterName = "lock-starter"
 	witnessName = "lock-witness"
 )
 
-// RunHelper runs the guard or the witness and exits if this process was started
-// as one. Otherwise it returns. Call it first in main.
+// RunHelper runs a helper and exits if this process was started as one.
+// Otherwise it returns. Call it first in main.
 func RunHelper() {
 	if len(os.Args) != 2 {
 		return
 	}
-	run := map[string]func(*conn){guardName: runGuard, witnessName: runWitness}[os.Args[0]]
+	run := map[string]func(*conn){guardName: runGuard, starterName: runStarter, witnessName: runWitness}[os.Args[0]]
 	fd, err := strconv.Atoi(os.Args[1])
 	if run == nil || err != nil {
 		return
@@ -34,7 +36,7 @@ func RunHelper() {
 	os.Exit(0)
 }
 
-// A conn carries messages between the supervisor and a helper.
+// A conn carries messages between a helper and its parent.
 type conn struct {
 	file *os.File
 	enc  *gob.Encoder
@@ -54,15 +56,33 @@ func (c *conn) send(message any) { _ = c.enc.Encode(message) }
 // receive reads the next message and reports whether there was one.
 func (c *conn) receive(message any) bool { return c.dec.Decode(message) == nil }
 
-// A helper is the supervisor's handle on the guard or the witness.
+// ready sends a helper's first message: the result of its setup.
+func (c *conn) ready(err error) {
+	text := ""
+	if err != nil {
+		text = err.Error()
+	}
+	c.send(text)
+}
+
+// awaitReady returns the error that the helper passed to ready.
+func (c *conn) awaitReady() error {
+	var text string
+	if err := c.dec.Decode(&text); err != nil || text == "" {
+		return err
+	}
+	return errors.New(text)
+}
+
+// A helper is a parent's handle on a helper process.
 type helper struct {
 	*conn
 	pid    int
 	exited chan struct{}
 }
 
-// startHelper starts a helper and waits until it has installed its signal
-// handlers. No other goroutine may start a process meanwhile.
+// startHelper starts a helper and waits until it is ready. No other goroutine
+// may start a process meanwhile.
 func startHelper(name string) (*helper, error) {
 	path, err := executable()
 	if err != nil {
@@ -79,7 +99,7 @@ func startHelper(name string) (*helper, error) {
 		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 	_ = unix.Close(fds[1])
 	if err == nil {
-		err = h.dec.Decode(new(bool))
+		err = h.awaitReady()
 	}
 	if err != nil {
 		_ = h.file.Close()

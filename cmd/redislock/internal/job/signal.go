@@ -3,15 +3,17 @@ package job
 import (
 	"os"
 	"os/signal"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
+// terminating lists the signals that ask a process to exit.
+var terminating = []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT}
+
 // Forwarded lists the signals that the supervisor passes on to the job.
-var Forwarded = []os.Signal{
-	unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH,
-}
+var Forwarded = slices.Concat(terminating, []os.Signal{unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH})
 
 // A Signal is a signal that the supervisor received.
 type Signal struct {
@@ -23,14 +25,14 @@ type Signal struct {
 
 // Terminates reports whether s asks a process to exit.
 func (s Signal) Terminates() bool {
-	return s.Number == unix.SIGINT || s.Number == unix.SIGTERM || s.Number == unix.SIGHUP || s.Number == unix.SIGQUIT
+	return slices.Contains(terminating, os.Signal(s.Number))
 }
 
-// catchSignals catches the forwarded signals. Those that were ignored at
-// startup, as under nohup, stay ignored so that the command inherits that.
-func catchSignals() <-chan os.Signal {
+// catchSignals catches the given signals. Those that were ignored at startup, as
+// under nohup, stay ignored so that the command inherits that.
+func catchSignals(signals []os.Signal) chan os.Signal {
 	c := make(chan os.Signal, 16)
-	for _, s := range Forwarded {
+	for _, s := range signals {
 		if !signal.Ignored(s) {
 			signal.Notify(c, s)
 		}
@@ -51,7 +53,7 @@ func runWitness(supervisor *conn) {
 		received[s] = make(chan os.Signal, 1)
 		signal.Notify(received[s], s)
 	}
-	supervisor.send(true)
+	supervisor.ready(nil)
 	for s := unix.Signal(0); supervisor.receive(&s); {
 		select {
 		case <-received[s]:

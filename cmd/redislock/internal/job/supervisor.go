@@ -22,7 +22,7 @@ type EventKind int
 
 // The last event of a job is Exited, StartFailed or GuardDied.
 const (
-	Started     EventKind = iota + 1 // the command is running
+	Started     EventKind = iota + 1 // the command has a process ID
 	Expiring                         // the lease is about to end, so SIGTERM is sent
 	Killed                           // time is up, so SIGKILL is sent
 	Exited                           // the job is over
@@ -59,7 +59,7 @@ func NewSupervisor() (_ *Supervisor, err error) {
 	s := &Supervisor{terminal: openTerminal(), tree: newTree(), signals: make(chan Signal, 16)}
 	s.tree.exclude = inheritedChildren()
 	adoptOrphans()
-	caught := catchSignals()
+	caught := catchSignals(Forwarded)
 	if s.guard, err = startHelper(guardName); err != nil {
 		return nil, err
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,9 +15,9 @@ const adoptsOrphans = false
 
 // These have no portable equivalent.
 
-func adoptOrphans()                      {}
-func dieWithParent(*syscall.SysProcAttr) {}
-func setProcessName(string)              {}
+func adoptOrphans()         {}
+func dieWithParent()        {}
+func setProcessName(string) {}
 
 // processes reads the process table with ps(1), the only interface to it that
 // macOS and the BSDs have in common.
