@@ -34,6 +34,7 @@ type claim struct {
 	place    int64            // of the ticket; 0 until it is queued
 	pauseDue time.Time        // a release after this time sets Turn.Pause; zero for never
 	kept     protocol.MinHold // of the release
+	leased   time.Duration    // the TTL at release, which Extend may have changed
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // end of the budget for all attempts of a TryAcquire
 	states   []nodeState
@@ -110,7 +111,7 @@ func (c *claim) UndoLate(ctx context.Context) {
 // cleanupTask returns the task that removes s from n. c.mu must be held.
 func (c *claim) cleanupTask(ctx context.Context, n *node, s cleanup.State) *cleanup.Task {
 	s.Calls = slices.Clone(s.Calls)
-	return &cleanup.Task{Ctx: ctx, Keys: c.Keys, Token: c.Token, TTL: c.TTL, Ticket: c.ticket, Kept: c.minHoldOn(n), State: s}
+	return &cleanup.Task{Ctx: ctx, Keys: c.Keys, Token: c.Token, TTL: max(c.TTL, c.leased), Ticket: c.ticket, Kept: c.minHoldOn(n), State: s}
 }
 
 // track records a round that can put the token on nodes. c.mu must be held.

@@ -115,7 +115,7 @@ func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.C
 func (op *operation) vacate(a backend.ReleaseAttempt, judge judge) (r *round, unanswered []cleanup.State) {
 	op.mu.Lock()
 	defer op.mu.Unlock()
-	op.closed, op.kept, op.TTL = true, a.Kept, a.TTL
+	op.closed, op.kept, op.leased = true, a.Kept, a.TTL
 	for i := range op.states {
 		s := &op.states[i]
 		s.Update()
