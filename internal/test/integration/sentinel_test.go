@@ -87,8 +87,9 @@ func (d *sentinelRig) losePrimary(t *testing.T, name string, lose, restore func(
 	_, err := fresh.Inspect(ctx, "warm")
 	require.NoError(t, err)
 	holder := hold(t, holders, name, 12*time.Second, redislock.WithWatchdog())
-	short := hold(t, holders, name+" short", 2*time.Second)
 	first := d.startWaiter(ctx, t, other, name, time.Minute)
+	// Taken last, so that it does not expire while the inbox is being set up.
+	short := hold(t, holders, name+" short", 2*time.Second)
 	second := d.startWaiter(ctx, t, other, name+" short", time.Minute)
 	d.WaitReady(t, 2*soon) // wait for replication
 
