@@ -52,7 +52,8 @@ func (lk *Locker) Acquire(ctx context.Context, name string, ttl time.Duration, o
 
 // TryAcquire acquires the named lock with a lease of ttl without waiting for
 // it. It returns [ErrNotAcquired] if the lock is held or another process is
-// ahead in the queue.
+// ahead in the queue. A shared request inside [Locker.WithLock] for the same
+// name returns [ErrDeadlock].
 //
 // It takes one round trip, or up to three if requests fail in transit. Like
 // [Locker.Acquire], it returns within 50 ms of the end of ctx and leaves no lock
@@ -61,6 +62,10 @@ func (lk *Locker) TryAcquire(ctx context.Context, name string, ttl time.Duration
 	a, err := lk.newAcquisition(ctx, opAcquire, name, ttl, lk.opts.plain.with(opts))
 	if err != nil {
 		return nil, err
+	}
+	// Redis itself refuses a nested exclusive request.
+	if a.Keys.Shared && heldByCaller(ctx, lk.backend, a.Keys.Lock) {
+		return a.emitResult(ctx, nil, a.failed(ErrDeadlock))
 	}
 	return a.try(ctx)
 }

@@ -188,10 +188,23 @@ func TestSharedOptionsAreValidated(t *testing.T) {
 			_, err = quorum.Acquire(t.Context(), "a", time.Minute, redislock.WithLimit(2))
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 		})
-		require.ErrorIs(t, lk.WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
-			_, err := lk.Acquire(ctx, "a", time.Minute, asReader)
-			return err
-		}, asReader), redislock.ErrDeadlock)
+	})
+}
+
+func TestSharedLocksAreNotReentrant(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		for _, mode := range []redislock.AcquireOption{asReader, redislock.WithLimit(2)} {
+			require.NoError(t, lk.WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
+				r.RequireNoCommands(func() {
+					_, err := lk.Acquire(ctx, "a", time.Minute, mode)
+					requireFailure(t, err, opAcquire, "lock:a", redislock.ErrDeadlock)
+					_, err = lk.TryAcquire(ctx, "a", time.Minute, mode)
+					requireFailure(t, err, opAcquire, "lock:a", redislock.ErrDeadlock)
+				})
+				return nil
+			}, mode))
+		}
 	})
 }
 
