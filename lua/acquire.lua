@@ -127,9 +127,7 @@ if since and not revoked and limit then
   -- may still be at work. Either way the caller waits.
   local holders = count_holders()
   if holders > 0 then serve(holders, retention, own) end
-  -- A caller that fits waits only for the waiters ahead, and no push announces
-  -- their death.
-  return own.grant or own.err or refusal(current, nil, wait(), own.retry or holders > 0 and fits(own, holders) and 500)
+  return own.grant or own.err or refusal(current, nil, wait(), own.retry)
 end
 
 local queued = wait()

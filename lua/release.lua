@@ -87,4 +87,4 @@ if last.holders then
   -- include: describe
   left, holder = describe(redis.call('GET', KEYS[1]))
 end
-return found .. (queued and ' 2 ' or ' 3 ') .. left .. ' ' .. now() .. ' ' .. holder
+return found .. (queued and ' 2 ' or ' 3 ') .. (own and own.retry or left) .. ' ' .. now() .. ' ' .. holder

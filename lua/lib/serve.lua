@@ -42,18 +42,32 @@ local function fits(ticket, holders)
   return holders == 0 or ticket.limit and (ticket.limit == 0 or holders < ticket.limit)
 end
 
+-- No push announces the death of a waiter. Shared waiters that fit, or that are
+-- behind a writer, therefore retry after this many ms.
+local blocked_retry = 500
+
+-- Asks the shared waiters behind the head to retry after blocked_retry. A few are
+-- enough, since any retry serves the whole queue.
+local function alert_shared_waiters()
+  for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], '1', '16')) do
+    local ticket = parse_ticket(text)
+    if ticket and ticket.limit then push(ticket, '0 ' .. blocked_retry) end
+  end
+end
+
 -- Grants the lock from the head of the queue for as long as tickets fit, and
 -- drops dead tickets on the way. holders is 0 if the lock may be overwritten.
 -- own is the caller's request, or nil. It needs no push, and if it is not queued,
 -- its turn comes at own.place or else last.
 --
 -- If a lease has expired, serve first checks for frozen waiters, unless checked is
--- set. During the check it grants nothing and sets own.retry to the ms left.
+-- set. During the check it grants nothing.
 --
 -- serve returns the last ticket that it granted. If that is nil and holders was
--- 0, the caller must free the lock.
+-- 0, the caller must free the lock. It sets own.retry, in ms, if the caller should
+-- not simply wait for a push or the end of a lease.
 local function serve(holders, retention, own, checked)
-  local granted
+  local granted, behind_writer
   for remaining = 1000, 0, -1 do
     -- Any ticket fits a free lock, so popping at once saves a command. It is also
     -- a write, after which Redis refuses nothing for lack of memory.
@@ -77,6 +91,7 @@ local function serve(holders, retention, own, checked)
       -- periodic checks find any lease that outlasts the default poll interval.
       local readable, left = pcall(lease_at, -holders)
       if readable and left < 5000 and ticket ~= own then push(ticket, '0 ' .. left) end
+      behind_writer = not ticket.limit
       break
     end
     if live and not (free or granted or checked) then
@@ -105,5 +120,7 @@ local function serve(holders, retention, own, checked)
       push(ticket)
     end
   end
+  if behind_writer and granted then alert_shared_waiters() end
+  if own and own.limit and (behind_writer or fits(own, holders)) then own.retry = own.retry or blocked_retry end
   return granted
 end

@@ -240,6 +240,56 @@ func TestReaderEntersWhenTheWriterAheadDies(t *testing.T) {
 	})
 }
 
+// The waiter last heard from Redis before it fit, or before the writer was first.
+func TestSharedWaiterNoticesADeadWriterAfterARelease(t *testing.T) {
+	type options = []redislock.AcquireOption
+	two := options{redislock.WithLimit(2)}
+	for name, c := range map[string]struct {
+		held        options
+		holders     int
+		first, last options // the waiters before and after the writer
+		local       bool    // the last waiter shares the holder's Locker
+	}{
+		"reader":       {holders: 1, first: options{asReader}, last: options{asReader}},
+		"local reader": {holders: 1, first: options{asReader}, last: options{asReader}, local: true},
+		"free permit":  {held: two, holders: 2, last: two},
+		"later permit": {held: two, holders: 2, first: two, last: two},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx, slow := t.Context(), redislock.WithPollInterval(time.Hour)
+				lk, client := r.locker(slow), r.Connect()
+				var holders []*redislock.Lock
+				for range c.holders {
+					lock, err := lk.Acquire(ctx, "a", time.Hour, c.held...)
+					require.NoError(t, err)
+					holders = append(holders, lock)
+				}
+				if c.first != nil {
+					lineUp(ctx, r.locker(), c.first...)
+				}
+				lineUp(ctx, r.lockerOn(client))
+				if !c.local {
+					lk = r.locker(slow)
+				}
+				last := lineUp(ctx, lk, c.last...)
+				if c.first == nil {
+					holders = holders[1:] // or the writer would get the lock
+				}
+				for _, holder := range holders {
+					require.NoError(t, holder.Release(ctx))
+				}
+				synctest.Wait()
+				require.Empty(t, last)
+
+				require.NoError(t, client.Close())
+				time.Sleep(520 * time.Millisecond)
+				servedNow(t, last)
+			})
+		})
+	}
+}
+
 // Migration copies the scores of the leases but restores TTLs relative to the new
 // node's clock.
 func TestSharedLeasesSurviveMigrationToAnotherClock(t *testing.T) {
