@@ -1,6 +1,7 @@
 -- Skipping the frozen waiters of a semaphore. An expired permit may have been
 -- granted to a frozen waiter, and each further one would waste another lease.
--- roll.lua would empty the queue, which the other holders need when they release.
+-- Re-registration (roll.lua) does not work here: it empties the queue, so a holder
+-- that released meanwhile would find no waiter to serve.
 --
 -- Instead the waiters are asked to retry within ping_window ms or lose their
 -- tickets. A late waiter regains its place with its next attempt. Meanwhile the
