@@ -1,9 +1,9 @@
 package fakeredis
 
 import (
-	"bytes"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -63,8 +63,12 @@ func (n *Network) add(f *fault) {
 func (n *Network) fateOf(request []byte) memnet.Fate {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if len(n.faults) == 0 {
+		return memnet.Fate{}
+	}
+	ops := scriptsIn(string(request))
 	for i, f := range n.faults {
-		if runsScript(request, f.op) {
+		if slices.Contains(ops, f.op) {
 			n.faults = slices.Delete(n.faults, i, i+1)
 			return f.fate
 		}
@@ -72,13 +76,14 @@ func (n *Network) fateOf(request []byte) memnet.Fate {
 	return memnet.Fate{}
 }
 
-func runsScript(request []byte, op string) bool {
+// scriptsIn returns the names of the scripts that a request runs.
+func scriptsIn(request string) (names []string) {
 	for _, s := range Scripts {
-		if s.Name == op && (bytes.Contains(request, []byte(s.Digest)) || bytes.Contains(request, []byte(s.Source))) {
-			return true
+		if strings.Contains(request, s.Digest) || strings.Contains(request, s.Source) {
+			names = append(names, s.Name)
 		}
 	}
-	return false
+	return names
 }
 
 // Stall holds all traffic, including that of new connections, until Unstall.
