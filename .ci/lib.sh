@@ -16,8 +16,9 @@ tmp=$(mktemp -d -t rl.XXXXXX)
 readonly tmp
 
 # Results must not depend on a developer's flags or workspace. -modcacherw lets
-# rm delete the temporary module caches.
-export GOFLAGS='-buildvcs=false -modcacherw' GOWORK=off
+# rm delete the temporary module caches. Debug information would only slow down
+# the compiler.
+export GOFLAGS='-buildvcs=false -modcacherw -gcflags=all=-dwarf=false' GOWORK=off
 
 # In a container, the checkout may belong to another user.
 export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.directory GIT_CONFIG_VALUE_0=$root
