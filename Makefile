@@ -34,5 +34,5 @@ tidy: ## tidy go.mod and go.sum in every module
 pin: ## make the published modules require the library at HEAD, which must be on main
 	bash .ci/modules pin
 
-ci: ## run every check, installing what is missing
+ci: ## run the default checks, installing what is missing
 	bash .ci/run

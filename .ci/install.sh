@@ -63,7 +63,6 @@ server_dir() {
 download() {
 	go version
 	in_modules "$(modules)" download_dependencies
-	GOTOOLCHAIN=$OLDEST_GO retry go version
 	GOTOOLCHAIN=$NEWEST_GO retry go version
 	for_each "$SERVERS $KVROCKS" server_dir
 }

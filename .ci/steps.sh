@@ -1,16 +1,22 @@
 # shellcheck shell=bash
 # Schedules the steps of .ci/run and reports their results.
 
-all_steps=()
+all_steps=() default_steps=()
 declare -A phase_of function_of title_of
 
 # step PHASE NAME FUNCTION TITLE declares a step.
 step() {
+	extra_step "$@"
+	default_steps+=("$2")
+}
+
+# extra_step is like step, but the step is left out of the default run.
+extra_step() {
 	all_steps+=("$2")
 	phase_of[$2]=$1 function_of[$2]=$3 title_of[$2]=$4
 }
 
-# run_steps [NAME...] runs the named steps, or all of them.
+# run_steps [all | NAME...] runs the selected steps.
 run_steps() {
 	trap clean_up EXIT
 	select_steps "$@"
@@ -33,6 +39,8 @@ run_steps() {
 
 select_steps() {
 	local name known
+	[ $# -gt 0 ] || set -- "${default_steps[@]}"
+	[ "$*" != all ] || set -- "${all_steps[@]}"
 	for name; do
 		[ -z "${phase_of[$name]:-}" ] || continue
 		for known in "${all_steps[@]}"; do
@@ -42,7 +50,6 @@ select_steps() {
 		exit 0
 	done
 	selected=("$@")
-	[ $# -gt 0 ] || selected=("${all_steps[@]}")
 }
 
 # when_idle COMMAND... runs the command under SCHED_IDLE if a real-time step is

@@ -12,6 +12,8 @@ readonly SIMULATION_TIME=${SIMULATION_TIME:-60s}
 # step. The timeout turns a hang into a goroutine dump.
 readonly TEST_FLAGS=(-count=1 -vet=off -timeout=25m)
 
+readonly API_SUITE=./internal/test/api
+
 # Tests of topology changes, which go-redis versions handle differently.
 readonly TOPOLOGY_TESTS='Cluster|Sentinel|Replica|Primary'
 
@@ -81,17 +83,30 @@ test_readme() {
 	go test . ./internal/test/api
 }
 
+test_unit() {
+	REDISLOCK_LONG_TESTS=1 go_test "$(unit_packages | grep -vxF -e . -e "$API_SUITE")"
+}
+
 test_oldest() {
 	export GOTOOLCHAIN=$OLDEST_GO REDISLOCK_LONG_TESTS=1
+	retry go version
 	go_test "$(unit_packages)"
 }
 
-# test_race skips the model checker, which uses one goroutine and would take five
-# times as long.
 test_race() {
+	race_test "$(unit_packages | grep -vxF "$API_SUITE")"
+}
+
+test_race_api() {
+	race_test "$API_SUITE"
+}
+
+# race_test PACKAGES skips the model checker, which uses one goroutine and would
+# take five times as long.
+race_test() {
 	use_race_detector
 	use_newest_go_redis
-	go_test "$(unit_packages)" -count="$RACE_COUNT" -skip='^TestModel'
+	go_test "$1" -count="$RACE_COUNT" -skip='^TestModel'
 }
 
 test_servers_long() {

@@ -18,7 +18,7 @@ jobs:
   run:
     runs-on: ubuntu-latest
     container: golang:1.26-bookworm # Debian and root, as .ci/run expects
-    timeout-minutes: 45
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,6 +26,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ github.event_name != 'pull_request' && 'all' || '' }}
         env:
           NEWEST_GO_REDIS: ${{ github.event_name == 'schedule' && 'latest' || '' }}
