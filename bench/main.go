@@ -104,6 +104,8 @@ func (c config) selection() ([]scenario, error) {
 		if len(rows) > 0 {
 			sc.rows, sc.rounds = rows, cmp.Or(c.rounds, sc.rounds)
 			selected = append(selected, sc)
+		} else if !byDefault {
+			return nil, fmt.Errorf("%s has no rows for %s", sc.id, strings.Join(c.adapters, " or "))
 		}
 	}
 	if len(selected) == 0 {

@@ -158,12 +158,13 @@ func TestCompare(t *testing.T) {
 
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
-		"-scenario hot,nope":             `unknown name "nope"`,
-		"-adapters nope":                 `unknown name "nope"`,
-		"-rounds -1":                     "-rounds",
-		"-duration 1h":                   "-duration",
-		"-scenario quorum -adapters bsm": "no rows",
-		"-scenario fence -base ..":       "compares speed",
+		"-scenario hot,nope":               `unknown name "nope"`,
+		"-adapters nope":                   `unknown name "nope"`,
+		"-rounds -1":                       "-rounds",
+		"-duration 1h":                     "-duration",
+		"-scenario quorum -adapters bsm":   "no rows",
+		"-scenario fence -base ..":         "compares speed",
+		"-scenario hot,semaphore -base ..": "semaphore has no rows",
 	} {
 		var c config
 		flags := c.flags(flag.ContinueOnError)
