@@ -221,7 +221,7 @@ func (a *acquisition) via(source waitq.Source) Via {
 // have queued or granted in a reply that never arrived.
 func (a *acquisition) finish(ctx context.Context, lock *Lock, err error) (*Lock, error) {
 	if err == nil {
-		a.claim.Granted(lock.granted)
+		a.claim.Granted(lock.fence, lock.granted)
 		return a.emitResult(ctx, lock, nil)
 	}
 	failedAt := time.Now()

@@ -119,12 +119,12 @@ func (c *singleClaim) Offer(inbox string) {
 	c.inbox = inbox
 }
 
-func (c *singleClaim) Granted(server int64) {
+func (c *singleClaim) Granted(fence, server int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.held = true
 	if len(c.Calls) > 0 {
-		c.GrantTime, c.GrantArrival = server, time.Now()
+		c.Grant = cleanup.Grant{Fence: fence, Server: server, Arrival: time.Now()}
 		c.Update()
 	}
 	if c.Settled() { // no ticket can be queued any longer
@@ -210,7 +210,7 @@ func (c *singleClaim) cleanUp() {
 		return
 	}
 	c.addTask(c.inbox, c.State)
-	c.State = cleanup.State{GrantTime: c.GrantTime, GrantArrival: c.GrantArrival}
+	c.State = cleanup.State{Grant: c.Grant}
 }
 
 func (c *singleClaim) addTask(inbox string, state cleanup.State) {

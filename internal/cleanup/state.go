@@ -10,12 +10,18 @@ import (
 
 // State records what a token may have on one server, now or in the future.
 type State struct {
-	MayExist     bool              // a lock or ticket may exist
-	Lost         bool              // a request got no reply and may still run at any time
-	Calls        []*transport.Call // requests in flight
-	GrantTime    int64             // server time of the grant in µs; earlier attempts left nothing
-	GrantArrival time.Time         // local time at which that grant arrived
-	Latest       int64             // server time of the latest known grant, in µs
+	MayExist bool              // a lock or ticket may exist
+	Lost     bool              // a request got no reply and may still run at any time
+	Calls    []*transport.Call // requests in flight
+	Grant    Grant             // attempts that ran before it left nothing
+	Latest   int64             // server time of the latest known grant, in µs
+}
+
+// A Grant describes how the token got the lock. It is zero if that is unknown.
+type Grant struct {
+	Fence   int64
+	Server  int64     // server time in µs
+	Arrival time.Time // local time
 }
 
 // Track adds a request that can create a lock or ticket.
@@ -37,26 +43,31 @@ func (s *State) Update() {
 		case !c.HasReply():
 			s.Lost = true
 		default:
-			left, at := protocol.LeftBy(c)
-			if left && !s.isOvertaken(c, at) {
+			left, r := protocol.LeftBy(c)
+			if left && !s.Grant.follows(r, c.Sent) {
 				s.MayExist = true
 			}
 			if left {
-				s.Latest = max(s.Latest, at)
+				s.Latest = max(s.Latest, r.Server)
 			}
 		}
 		return true
 	})
 }
 
-// isOvertaken reports whether c, executed at the given server time, ran before
-// the grant and so left nothing. It cannot precede the grant by more than the
-// local time from sending c to receiving the grant. If it seems to, the
-// server's clock was set back and c may have run after the release.
-func (s *State) isOvertaken(c *transport.Call, at int64) bool {
+// follows reports whether g came after the attempt that was sent at the given
+// time and got r. Fences and clocks must agree, since a failover can undo a
+// fence and a slot can move to a node with a slower clock. If the attempt seems
+// to have run before it was sent, the server's clock was set back.
+func (g Grant) follows(r protocol.AcquireReply, sent time.Time) bool {
+	// A shared lock reports its first fence, also after g has come and gone.
+	shared, _ := protocol.ParseValue(r.Value).Shared()
+	if r.Acquired || shared > 0 || r.Fence == 0 || r.Fence >= g.Fence {
+		return false
+	}
 	const tolerance = time.Millisecond // for clock drift
-	older := time.Duration(s.GrantTime-at) * time.Microsecond
-	return at > 0 && older > 0 && older <= s.GrantArrival.Sub(c.Sent)+tolerance
+	older := time.Duration(g.Server-r.Server) * time.Microsecond
+	return older > 0 && older <= g.Arrival.Sub(sent)+tolerance
 }
 
 // Settled reports whether no request can still take effect.

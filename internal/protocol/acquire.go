@@ -92,15 +92,14 @@ func parseRefusal(reply string) (AcquireReply, error) {
 }
 
 // LeftBy reports whether an answered call left a lock or ticket in Redis, for its
-// token or its successor's. For an acquisition it also returns the server time in
-// microseconds.
-func LeftBy(c *transport.Call) (something bool, at int64) {
+// token or its successor's. For an acquisition it also returns the reply.
+func LeftBy(c *transport.Call) (something bool, reply AcquireReply) {
 	if c.Err != nil {
-		return errors.Is(c.Err, transport.ErrNotReplicated), 0
+		return errors.Is(c.Err, transport.ErrNotReplicated), AcquireReply{}
 	}
 	if c.Request.Script.Name == "acquire" {
 		r, err := ParseVote(c.Reply)
-		return err != nil || r.Acquired || r.Queued || r.Revoked, r.Server
+		return err != nil || r.Acquired || r.Queued || r.Revoked, r.AcquireReply
 	}
-	return c.Reply != "0", 0
+	return c.Reply != "0", AcquireReply{}
 }

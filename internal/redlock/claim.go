@@ -54,7 +54,7 @@ func (q *Quorum) Claim(spec protocol.Spec) backend.Claim {
 }
 
 // Granted does nothing: the release deals with late requests.
-func (c *claim) Granted(int64) {}
+func (c *claim) Granted(_, _ int64) {}
 
 // Offer does nothing: a release carries no ticket of another token.
 func (c *claim) Offer(string) {}

@@ -340,6 +340,57 @@ func TestTicketQueuedAfterReleaseIsWithdrawn(t *testing.T) {
 	}
 }
 
+// After a slot move, an attempt that runs after the release can report a server
+// time just before the grant.
+func TestLateAttemptOnSlowerClockIsUndone(t *testing.T) {
+	type options = []redislock.AcquireOption
+	two := options{redislock.WithLimit(2)}
+	for name, c := range map[string]struct {
+		mode    options
+		holders int  // the first makes room for the waiter
+		taken   bool // another process takes the waiter's place after the release
+	}{
+		"free lock":      {holders: 1},
+		"taken lock":     {holders: 1, taken: true},
+		"free permit":    {mode: two, holders: 2},
+		"full semaphore": {mode: two, holders: 2, taken: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx, others := t.Context(), r.locker()
+				var held []*redislock.Lock
+				hold := func() {
+					lock, err := others.TryAcquire(ctx, "a", time.Hour, c.mode...)
+					require.NoError(t, err)
+					held = append(held, lock)
+				}
+				for range c.holders {
+					hold()
+				}
+				client, hook := r.ConnectWithFaultHook()
+				waiter := lineUp(ctx, r.lockerOn(client), c.mode...)
+				arrive, sending := r.Net.Delay(opAcquire), make(chan time.Time, 1)
+				hook.Next(opAcquire, 1, func() { sending <- time.Now() }, false)
+				sent := <-sending
+				time.Sleep(100 * time.Millisecond)
+				require.NoError(t, held[0].Release(ctx))
+				require.NoError(t, (<-waiter).lock.Release(ctx))
+				if c.taken {
+					hold()
+				}
+
+				r.SetTime(sent.Add(50 * time.Millisecond))
+				arrive()
+				time.Sleep(time.Second)
+				require.Zero(t, r.QueueLen("a"))
+				info, err := others.Inspect(ctx, "a")
+				require.NoError(t, err)
+				require.Equal(t, len(held)-1, info.Holders)
+			})
+		})
+	}
+}
+
 // The waiter never sends a request: the release queues its ticket behind
 // another process.
 func TestTicketQueuedByReleaseIsWithdrawn(t *testing.T) {
