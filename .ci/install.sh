@@ -58,8 +58,8 @@ server_dir() {
 	printf '%s\n' "$prefix/bin"
 }
 
-# download fetches everything up front, with retries, so that a network error
-# does not look like a failed test.
+# download fetches what the default steps need, with retries, so that a network
+# error does not look like a failed test.
 download() {
 	go version
 	in_modules "$(modules)" download_dependencies

@@ -55,7 +55,6 @@ check_package_api() {
 check_installable() {
 	local -A versions
 	local module
-	in_modules "$(published_modules | grep -vxF .)" check_pin
 
 	# -trimpath lets the two module caches share compiled packages.
 	export GOFLAGS="$GOFLAGS -trimpath" CGO_ENABLED=0
@@ -70,6 +69,10 @@ check_installable() {
 	unset GONOPROXY GOPRIVATE
 	use_empty_module_cache from-zips
 	in_modules "$(published_modules)" install_module
+}
+
+check_pins() {
+	in_modules "$(published_modules | grep -vxF .)" check_pin
 }
 
 # check_pin warns if users of the module would get an outdated library. That is

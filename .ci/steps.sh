@@ -38,13 +38,14 @@ run_steps() {
 }
 
 select_steps() {
-	local name known
+	local name known kind
 	[ $# -gt 0 ] || set -- "${default_steps[@]}"
 	[ "$*" != all ] || set -- "${all_steps[@]}"
 	for name; do
 		[ -z "${phase_of[$name]:-}" ] || continue
 		for known in "${all_steps[@]}"; do
-			printf '%-16s %s\n' "$known" "${title_of[$known]}"
+			[[ " ${default_steps[*]} " = *" $known "* ]] && kind=default || kind=extra
+			printf '%-16s %-8s %s\n' "$known" "$kind" "${title_of[$known]}"
 		done
 		[ "$name" = help ] || fail "unknown step: $name"
 		exit 0

@@ -101,8 +101,8 @@ test_race_api() {
 	race_test "$API_SUITE"
 }
 
-# race_test PACKAGES skips the model checker, which uses one goroutine and would
-# take five times as long.
+# race_test PACKAGES runs the tests with the race detector. It skips the model
+# checker, which uses one goroutine and would take five times as long.
 race_test() {
 	use_race_detector
 	use_newest_go_redis
