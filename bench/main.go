@@ -109,7 +109,7 @@ func (c config) selection() ([]scenario, error) {
 		}
 	}
 	if len(selected) == 0 {
-		return nil, errors.New("no rows match both -scenario and -adapters")
+		return nil, errors.New("no rows match -adapters")
 	}
 	return selected, nil
 }

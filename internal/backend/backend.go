@@ -51,9 +51,9 @@ type Claim interface {
 	Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error)
 	Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error)
 
-	// Granted records that the lock was acquired. server is the time of the
-	// grant in microseconds, or 0 if unknown. Late requests are harmless until
-	// the release.
+	// Granted records that the lock was acquired with the given fence at the
+	// given server time, which is in microseconds, or 0 if unknown. Late
+	// requests are harmless until the release.
 	Granted(fence, server int64)
 	// Adopt records that the lock was acquired elsewhere.
 	Adopt()

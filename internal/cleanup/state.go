@@ -13,11 +13,11 @@ type State struct {
 	MayExist bool              // a lock or ticket may exist
 	Lost     bool              // a request got no reply and may still run at any time
 	Calls    []*transport.Call // requests in flight
-	Grant    Grant             // attempts that ran before it left nothing
+	Grant    Grant             // earlier attempts need no cleanup
 	Latest   int64             // server time of the latest known grant, in µs
 }
 
-// A Grant describes how the token got the lock. It is zero if that is unknown.
+// A Grant records when the token got the lock. The zero Grant means unknown.
 type Grant struct {
 	Fence   int64
 	Server  int64     // server time in µs
@@ -55,16 +55,17 @@ func (s *State) Update() {
 	})
 }
 
-// follows reports whether g came after the attempt that was sent at the given
-// time and got r. Fences and clocks must agree, since a failover can undo a
-// fence and a slot can move to a node with a slower clock. If the attempt seems
-// to have run before it was sent, the server's clock was set back.
+// follows reports whether g was granted after the attempt with reply r ran.
+// Both the fence and the server time must say so, because a failover can roll
+// back the fence and a slot can move to a node with a slower clock. The result
+// can be wrong only if both go back.
 func (g Grant) follows(r protocol.AcquireReply, sent time.Time) bool {
-	// A shared lock reports its first fence, also after g has come and gone.
+	// A shared lock reports its first holder's fence, even after g's release.
 	shared, _ := protocol.ParseValue(r.Value).Shared()
 	if r.Acquired || shared > 0 || r.Fence == 0 || r.Fence >= g.Fence {
 		return false
 	}
+	// If the attempt seems to have run before it was sent, the clock went back.
 	const tolerance = time.Millisecond // for clock drift
 	older := time.Duration(g.Server-r.Server) * time.Microsecond
 	return older > 0 && older <= g.Arrival.Sub(sent)+tolerance
