@@ -42,6 +42,7 @@ func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
 	// The release frees whatever earlier requests have left, except a ticket.
 	c.Update()
 	c.MayExist = c.MayExist && c.inbox != ""
+	c.Grant.Ending = true
 	c.mu.Unlock()
 
 	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
@@ -77,6 +78,7 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 func (c *singleClaim) released(ctx context.Context) {
 	c.mu.Lock()
 	c.held, c.freed, c.ended = false, true, ctx
+	c.Grant.Ending = true // another claim may have sent the release
 	inFlight := c.cleanUpOrDefer()
 	c.mu.Unlock()
 	c.cleanUpAfter(inFlight)

@@ -22,6 +22,7 @@ type Grant struct {
 	Fence   int64
 	Server  int64     // server time in µs
 	Arrival time.Time // local time
+	Ending  bool      // a release may have been sent
 }
 
 // Track adds a request that can create a lock or ticket.
@@ -56,19 +57,24 @@ func (s *State) Update() {
 }
 
 // follows reports whether g was granted after the attempt with reply r ran.
-// Both the fence and the server time must say so, because a failover can roll
-// back the fence and a slot can move to a node with a slower clock. The result
-// can be wrong only if both go back.
+// Once a release may have run, both the fence and the server time must say so,
+// because a failover can roll back the fence and a slot can move to a node with
+// a slower clock. The result can then be wrong only if both go back.
 func (g Grant) follows(r protocol.AcquireReply, sent time.Time) bool {
-	// A shared lock reports its first holder's fence, even after g's release.
-	shared, _ := protocol.ParseValue(r.Value).Shared()
-	if r.Acquired || shared > 0 || r.Fence == 0 || r.Fence >= g.Fence {
+	if g.Ending && !namesEarlierHolder(r, g.Fence) {
 		return false
 	}
 	// If the attempt seems to have run before it was sent, the clock went back.
 	const tolerance = time.Millisecond // for clock drift
 	older := time.Duration(g.Server-r.Server) * time.Microsecond
-	return older > 0 && older <= g.Arrival.Sub(sent)+tolerance
+	return r.Server > 0 && older > 0 && older <= g.Arrival.Sub(sent)+tolerance
+}
+
+// namesEarlierHolder reports whether r was refused before fence was minted. A
+// shared lock cannot tell, since it keeps reporting its first holder's fence.
+func namesEarlierHolder(r protocol.AcquireReply, fence int64) bool {
+	shared, _ := protocol.ParseValue(r.Value).Shared()
+	return !r.Acquired && shared == 0 && 0 < r.Fence && r.Fence < fence
 }
 
 // Settled reports whether no request can still take effect.

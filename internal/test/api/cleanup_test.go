@@ -391,6 +391,28 @@ func TestLateAttemptOnSlowerClockIsUndone(t *testing.T) {
 	}
 }
 
+func TestSharedAttemptAnsweredBeforeReleaseNeedsNoCleanup(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		ctx, two := t.Context(), redislock.WithLimit(2)
+		r.acquire("a", time.Hour, two)
+		holder := r.acquire("a", time.Hour, two)
+		waiter := lineUp(ctx, r.lockerOn(r.Connect()), two)
+		before, arrive := r.Requests(opAcquire), r.Net.DelayReply(opAcquire)
+		for r.Requests(opAcquire) == before {
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(time.Millisecond)
+		require.NoError(t, holder.Release(ctx))
+		lock := servedNow(t, waiter)
+		arrive()
+		synctest.Wait()
+
+		require.NoError(t, lock.Release(ctx))
+		time.Sleep(time.Minute)
+		require.Equal(t, 2, r.Requests(opRelease))
+	})
+}
+
 // The waiter never sends a request: the release queues its ticket behind
 // another process.
 func TestTicketQueuedByReleaseIsWithdrawn(t *testing.T) {
