@@ -27,14 +27,23 @@ run_steps() {
 	export GOGC=400 # compilers and linters are faster with a larger heap
 
 	run_phase setup
-	set -m # give each job a process group that clean_up can signal
-	run_phase realtime &
-	when_idle run_phase compute &
-	when_idle run_phase compute &
-	set +m
+	spawn when_idle run_phase compute
+	spawn when_idle run_phase compute
+	spawn run_phase realtime
+	wait "$!" || true # summarize reports the steps of a job that died
+	spawn run_phase unit
+	spawn run_phase unit
 	wait
 	run_phase final
 	summarize
+}
+
+# spawn COMMAND... starts a job in its own process group, which clean_up can
+# signal.
+spawn() {
+	set -m
+	"$@" &
+	set +m
 }
 
 select_steps() {

@@ -56,10 +56,15 @@ go_test() {
 	go test "${TEST_FLAGS[@]}" ${modfile:+"-modfile=$modfile"} "${@:2}" "${packages[@]}"
 }
 
+# compile_tests PACKAGES fills the build cache. It leaves errors to go_test.
+compile_tests() {
+	xargs go list -e -test -export ${modfile:+"-modfile=$modfile"} <<<"$1" >/dev/null
+}
+
 # realtime_test PACKAGES FLAG... compiles first and then tests one package at a
 # time, so that no compiler competes with a running test.
 realtime_test() {
-	xargs go list -e -test -export ${modfile:+"-modfile=$modfile"} <<<"$1" >/dev/null
+	compile_tests "$1"
 	go_test "$1" -p=1 -parallel=6 "${@:2}"
 }
 
@@ -74,6 +79,14 @@ use_newest_go_redis() {
 
 use_race_detector() {
 	export GOTOOLCHAIN=$NEWEST_GO GOFLAGS="$GOFLAGS -race"
+}
+
+# compile_unit_tests compiles for test_readme, test_unit and test_race.
+compile_unit_tests() {
+	compile_tests "$(unit_packages)"
+	use_race_detector
+	use_newest_go_redis
+	compile_tests "$(unit_packages | grep -vxF "$API_SUITE")"
 }
 
 # test_readme hides redis-server, because the README's command must not need it.
