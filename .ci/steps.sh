@@ -30,7 +30,7 @@ run_steps() {
 	spawn when_idle run_phase compute
 	spawn when_idle run_phase compute
 	spawn run_phase realtime
-	wait "$!" || true # summarize reports the steps of a job that died
+	wait "$!" || true # if the job dies, summarize reports its unfinished steps
 	spawn run_phase unit
 	spawn run_phase unit
 	wait
@@ -62,13 +62,13 @@ select_steps() {
 	selected=("$@")
 }
 
-# when_idle COMMAND... runs the command under SCHED_IDLE if a real-time step is
+# when_idle COMMAND... runs the command under SCHED_IDLE if any tests are
 # selected. That policy yields the CPU immediately; the fallback, nice, does so
 # only after several milliseconds.
 when_idle() {
 	local name pid=$BASHPID
 	for name in "${selected[@]}"; do
-		[ "${phase_of[$name]}" = realtime ] || continue
+		[[ ${phase_of[$name]} = realtime || ${phase_of[$name]} = unit ]] || continue
 		chrt --idle --pid 0 "$pid" 2>/dev/null || renice -n 19 -p "$pid" >/dev/null
 		break
 	done
