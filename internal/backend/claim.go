@@ -191,13 +191,13 @@ func (c *singleClaim) Abandon() {}
 func (c *singleClaim) Undo(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ended = ctx
+	c.ended, c.Ending = ctx, true
 	c.MayExist = c.MayExist || c.held || c.ticketed
 	c.held = false
 	c.cleanUp()
 }
 
-func (c *singleClaim) UndoLate(ctx context.Context) { c.released(ctx) }
+func (c *singleClaim) UndoLate(ctx context.Context) { c.released(ctx, false) }
 
 // cleanUp gives the cleaner one task per ticket. c.mu must be held.
 func (c *singleClaim) cleanUp() {
@@ -210,7 +210,7 @@ func (c *singleClaim) cleanUp() {
 		return
 	}
 	c.addTask(c.inbox, c.State)
-	c.State = cleanup.State{Grant: c.Grant}
+	c.State = cleanup.State{Grant: c.Grant, Ending: true}
 }
 
 func (c *singleClaim) addTask(inbox string, state cleanup.State) {

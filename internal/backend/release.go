@@ -42,7 +42,7 @@ func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
 	// The release frees whatever earlier requests have left, except a ticket.
 	c.Update()
 	c.MayExist = c.MayExist && c.inbox != ""
-	c.Grant.Ending = true
+	c.Ending = true
 	c.mu.Unlock()
 
 	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
@@ -64,7 +64,7 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 	r.Sent = call.Sent
 	switch {
 	case err == nil:
-		c.released(ctx)
+		c.released(ctx, r.Found)
 	case successor != nil && transport.MaybeExecuted(err):
 		successor.MayGet(call)
 	}
@@ -75,10 +75,14 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 // runs after the release, it takes the lock or joins the queue with a token
 // that has no owner. A lock that ends without a release gets no such cleanup,
 // because another process may have resumed its token.
-func (c *singleClaim) released(ctx context.Context) {
+//
+// found means that the lock is known to have lasted until the release.
+// Otherwise a request that ran before the release may have joined the queue too.
+func (c *singleClaim) released(ctx context.Context, found bool) {
 	c.mu.Lock()
 	c.held, c.freed, c.ended = false, true, ctx
-	c.Grant.Ending = true // another claim may have sent the release
+	c.Ending = true // another claim may have sent the release
+	c.MayExist = c.MayExist || !found && c.inbox != ""
 	inFlight := c.cleanUpOrDefer()
 	c.mu.Unlock()
 	c.cleanUpAfter(inFlight)

@@ -12,6 +12,7 @@ import (
 type State struct {
 	MayExist bool              // a lock or ticket may exist
 	Lost     bool              // a request got no reply and may still run at any time
+	Ending   bool              // a release may have been sent
 	Calls    []*transport.Call // requests in flight
 	Grant    Grant             // earlier attempts need no cleanup
 	Latest   int64             // server time of the latest known grant, in µs
@@ -22,7 +23,6 @@ type Grant struct {
 	Fence   int64
 	Server  int64     // server time in µs
 	Arrival time.Time // local time
-	Ending  bool      // a release may have been sent
 }
 
 // Track adds a request that can create a lock or ticket.
@@ -45,7 +45,7 @@ func (s *State) Update() {
 			s.Lost = true
 		default:
 			left, r := protocol.LeftBy(c)
-			if left && !s.Grant.follows(r, c.Sent) {
+			if left && !s.ranBeforeGrant(r, c.Sent) {
 				s.MayExist = true
 			}
 			if left {
@@ -56,12 +56,13 @@ func (s *State) Update() {
 	})
 }
 
-// follows reports whether g was granted after the attempt with reply r ran.
-// Once a release may have run, both the fence and the server time must say so,
-// because a failover can roll back the fence and a slot can move to a node with
-// a slower clock. The result can then be wrong only if both go back.
-func (g Grant) follows(r protocol.AcquireReply, sent time.Time) bool {
-	if g.Ending && !namesEarlierHolder(r, g.Fence) {
+// ranBeforeGrant reports whether the attempt with reply r ran before s.Grant.
+// Until a release is sent, the server time decides, since the release reveals
+// any lock that was lost in between. After that the fence must agree, because a
+// slot can move to a node with a slower clock.
+func (s *State) ranBeforeGrant(r protocol.AcquireReply, sent time.Time) bool {
+	g := s.Grant
+	if s.Ending && !namesEarlierHolder(r, g.Fence) {
 		return false
 	}
 	// If the attempt seems to have run before it was sent, the clock went back.
@@ -70,8 +71,8 @@ func (g Grant) follows(r protocol.AcquireReply, sent time.Time) bool {
 	return r.Server > 0 && older > 0 && older <= g.Arrival.Sub(sent)+tolerance
 }
 
-// namesEarlierHolder reports whether r was refused before fence was minted. A
-// shared lock cannot tell, since it keeps reporting its first holder's fence.
+// namesEarlierHolder reports whether r was refused before fence was minted. It
+// is false for a shared lock, which keeps reporting its first holder's fence.
 func namesEarlierHolder(r protocol.AcquireReply, fence int64) bool {
 	shared, _ := protocol.ParseValue(r.Value).Shared()
 	return !r.Acquired && shared == 0 && 0 < r.Fence && r.Fence < fence

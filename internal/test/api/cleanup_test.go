@@ -391,6 +391,43 @@ func TestLateAttemptOnSlowerClockIsUndone(t *testing.T) {
 	}
 }
 
+// An attempt that runs after the lock was lost queues a ticket. On a slower
+// clock, it seems to have run before the grant.
+func TestLateTicketOfLostLockIsWithdrawn(t *testing.T) {
+	for name, mode := range map[string][]redislock.AcquireOption{
+		"lock":      nil,
+		"semaphore": {redislock.WithLimit(1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				ctx := t.Context()
+				holder := r.acquire("a", time.Hour, mode...)
+				client, hook := r.ConnectWithFaultHook()
+				waiter := lineUp(ctx, r.lockerOn(client), mode...)
+				arrive, sending := r.Net.Delay(opAcquire), make(chan time.Time, 1)
+				hook.Next(opAcquire, 1, func() { sending <- time.Now() }, false)
+				sent := <-sending
+				time.Sleep(100 * time.Millisecond)
+				require.NoError(t, holder.Release(ctx))
+				lock := servedNow(t, waiter)
+				_, err := r.locker().Break(ctx, "a")
+				require.NoError(t, err)
+				next := r.acquire("a", time.Hour, mode...)
+
+				r.SetTime(sent.Add(50 * time.Millisecond))
+				arrive()
+				synctest.Wait()
+				require.Equal(t, 1, r.QueueLen("a"))
+
+				require.ErrorIs(t, lock.Release(ctx), redislock.ErrNotHeld)
+				time.Sleep(time.Second)
+				require.Zero(t, r.QueueLen("a"))
+				require.NoError(t, next.Release(ctx))
+			})
+		})
+	}
+}
+
 func TestSharedAttemptAnsweredBeforeReleaseNeedsNoCleanup(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		ctx, two := t.Context(), redislock.WithLimit(2)
