@@ -76,8 +76,8 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 // that has no owner. A lock that ends without a release gets no such cleanup,
 // because another process may have resumed its token.
 //
-// found means that the lock is known to have lasted until the release.
-// Otherwise a request that ran before the release may have joined the queue too.
+// If found is false, the lock may have been lost, and a late request may have
+// queued a ticket before the release.
 func (c *singleClaim) released(ctx context.Context, found bool) {
 	c.mu.Lock()
 	c.held, c.freed, c.ended = false, true, ctx

@@ -57,9 +57,9 @@ func (s *State) Update() {
 }
 
 // ranBeforeGrant reports whether the attempt with reply r ran before s.Grant.
-// Until a release is sent, the server time decides, since the release reveals
-// any lock that was lost in between. After that the fence must agree, because a
-// slot can move to a node with a slower clock.
+// Server times alone can mislead, because a slot can move to a node with a
+// slower clock. Before the release, that matters only if the lock was lost,
+// which the release detects. Afterward, the fences must agree too.
 func (s *State) ranBeforeGrant(r protocol.AcquireReply, sent time.Time) bool {
 	g := s.Grant
 	if s.Ending && !namesEarlierHolder(r, g.Fence) {
@@ -72,7 +72,7 @@ func (s *State) ranBeforeGrant(r protocol.AcquireReply, sent time.Time) bool {
 }
 
 // namesEarlierHolder reports whether r was refused before fence was minted. It
-// is false for a shared lock, which keeps reporting its first holder's fence.
+// returns false for a shared lock, whose replies carry its first holder's fence.
 func namesEarlierHolder(r protocol.AcquireReply, fence int64) bool {
 	shared, _ := protocol.ParseValue(r.Value).Shared()
 	return !r.Acquired && shared == 0 && 0 < r.Fence && r.Fence < fence
