@@ -1,0 +1,126 @@
+package redislock
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/protocol"
+	"github.com/redislock/redislock/internal/transport"
+	"github.com/redislock/redislock/internal/waitq"
+)
+
+// Resume adopts a lock that another process gave up with [Lock.Detach], and
+// sets its lease to ttl. The lock keeps its metadata and stays shared or
+// exclusive. Resume never creates a lock: it returns [ErrNotHeld] if token does
+// not hold it. It blocks and validates its arguments like [Locker.TryAcquire].
+//
+// Every Resume of a token succeeds, with the same fence, unless [WithNewToken]
+// is given. On a quorum the fence may grow.
+//
+// Releasing one handle of a token ends the others with [ErrLost]: at once within
+// a Locker, and elsewhere at their next request. Resume returns [ErrReleased] if
+// this Locker has sent a release of the token that may still take effect.
+//
+// After an error the lock is left to its lease, which may have been set to ttl.
+// If WithNewToken has already replaced the token, the lock is released.
+func (lk *Locker) Resume(ctx context.Context, name, token string, ttl time.Duration, opts ...AcquireOption) (*Lock, error) {
+	a, err := lk.newAcquisition(ctx, opResume, name, ttl, lk.opts.plain.with(opts))
+	if err != nil {
+		return nil, err
+	}
+	lock, err := a.resume(ctx, token)
+	if err != nil {
+		err = a.failed(err)
+	}
+	return a.emitResult(ctx, lock, err)
+}
+
+var (
+	errNoFence        = transport.Unexpected("no fence")
+	errResumedTooLate = fmt.Errorf("%w: its release may yet be executed", ErrReleased)
+	errTokenReplaced  = fmt.Errorf("%w: it was resumed with a new token", ErrLost)
+)
+
+// resume extends the lease of token and returns a new handle for it. It fails
+// if this Locker starts to release the token in the meantime.
+func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err error) {
+	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true}
+	a.Metadata = ""
+	if a.opts.newToken {
+		attempt.From = token
+	} else {
+		a.Token = protocol.NewToken(token)
+	}
+	if !protocol.IsToken(token) {
+		return nil, fmt.Errorf("%w: malformed token", ErrNotHeld)
+	}
+	epoch, ok := a.lk.handles.BeginResume(token, a.TTL)
+	if !ok {
+		return nil, errResumedTooLate
+	}
+	a.claim.Adopt()
+	a.lk.clocks.Begin()
+	defer func() {
+		a.lk.clocks.End()
+		if !a.lk.handles.EndResume(token, epoch) && lock != nil && !a.opts.newToken {
+			lock.endWith(ErrReleased)
+			lock.wakeWaiters()
+			lock, err = nil, errResumedTooLate
+		}
+		if lock == nil && a.opts.newToken {
+			a.claim.Undo(ctx) // only this call knows the new token
+		}
+	}()
+
+	var reply protocol.ExtendReply
+	late := false // an earlier attempt may still reset the lease to the TTL
+	err = transport.Retry(ctx, func(unbatched bool) (done bool, err error) {
+		attempt.Unbatched = unbatched
+		reply, err = a.claim.Extend(ctx, attempt)
+		late = late || transport.MaybeLate(err)
+		return false, err
+	})
+	switch {
+	case err != nil:
+		return nil, transport.WithContextError(ctx, err)
+	case reply.Revoked:
+		a.releaseRevoked(ctx, token)
+		return nil, errRevoked
+	case !reply.Held:
+		return nil, ErrNotHeld
+	case reply.Fence == 0:
+		return nil, errNoFence
+	}
+	if a.opts.newToken {
+		for _, old := range a.lk.endHandles(token, nil, errTokenReplaced, EventLost) {
+			old.logLoss("redislock: lock lost", old.Err())
+		}
+	}
+	if lease.From(reply.Sent, a.TTL).Remaining(time.Now()) <= 0 {
+		return nil, backend.ErrLate
+	}
+	lock = a.lk.newLock(a, waitq.Grant{Fence: reply.Fence, Anchor: reply.Sent})
+	if late {
+		lock.term.MayBeCutTo(a.TTL)
+	}
+	a.lk.noteHeld(lock)
+	return lock, nil
+}
+
+// releaseRevoked frees a revoked lock on behalf of its holder. If the lock was
+// detached, no other call would find the marker.
+func (a *acquisition) releaseRevoked(ctx context.Context, token string) {
+	ended := a.lk.endHandles(token, nil, errLostRevoked, EventRevoked)
+	for _, l := range ended {
+		l.logLoss("redislock: lock lost", l.Err())
+	}
+	if !a.lk.awaitStopped(token, ended) {
+		return
+	}
+	claim := a.lk.backend.Claim(protocol.Spec{Keys: a.Keys, Token: protocol.NewToken(token), TTL: a.TTL})
+	claim.Adopt()
+	claim.Undo(ctx)
+}
