@@ -186,7 +186,8 @@ func openSetNX(s spec) (locker, error) {
 	client := s.client(0)
 	return locker{acquire: func(ctx context.Context, names []string) (lock, error) {
 		token := rand.Text()
-		err := poll(ctx, func() (bool, error) { return client.SetNX(ctx, names[0], token, ttl).Result() })
+		// A SET that a deadline interrupts could leave the name locked.
+		err := poll(ctx, func() (bool, error) { return client.SetNX(context.Background(), names[0], token, ttl).Result() })
 		return releaseFunc(func(ctx context.Context) error {
 			return checkReleased(compareAndDelete.Run(ctx, client, names, token).Int64())
 		}), err

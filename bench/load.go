@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"io"
 	"math/rand/v2"
 	"runtime"
@@ -75,13 +74,13 @@ func (l *load) snapshot() result {
 // closedLoop starts each call when the previous one has returned.
 func (l *load) closedLoop(ctx context.Context, g int) {
 	var start time.Time
-	names, section := l.spec.names(g), func() { l.section(g, start) }
+	names, section := l.spec.names(g), func() { l.section(g, start, l.spec.Hold) }
 	for !l.ledger.closed.Load() {
 		start = time.Now()
 		l.mu.Lock()
 		l.waiting[g] = start
 		l.mu.Unlock()
-		l.recordError(l.call(ctx, names, section))
+		l.recordError(l.call(ctx, ctx, names, section))
 		time.Sleep(l.spec.Pause)
 	}
 }
@@ -95,28 +94,38 @@ func (l *load) openLoop(ctx context.Context) {
 	for next := time.Now(); !l.ledger.closed.Load(); {
 		next = next.Add(time.Duration(random.ExpFloat64() * mean))
 		time.Sleep(time.Until(next))
-		start := time.Now()
-		go func() { l.recordError(l.call(ctx, names, func() { l.section(0, start) })) }()
+		go l.request(ctx, names, time.Now())
 	}
 }
 
-// call runs section under the lock. Reaching the spec's timeout is not an error.
-func (l *load) call(ctx context.Context, names []string, section func()) error {
-	if l.locker.with != nil {
-		return l.locker.with(ctx, names[0], section)
+// request runs a section and the work after it under one deadline, as the
+// handler of a service does. Missing the deadline is not an error.
+func (l *load) request(ctx context.Context, names []string, start time.Time) {
+	deadline := start.Add(l.spec.Timeout)
+	wait, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	err := l.call(ctx, wait, names, func() { l.section(0, start, min(l.spec.Hold, time.Until(deadline))) })
+	if err == nil {
+		time.Sleep(l.spec.After)
 	}
-	wait := ctx
-	if l.spec.Timeout > 0 {
-		var cancel context.CancelFunc
-		wait, cancel = context.WithTimeout(ctx, l.spec.Timeout)
-		defer cancel()
+	switch {
+	case time.Until(deadline) <= 0: // not every library wraps the context's error
+	case err != nil:
+		l.recordError(err)
+	case l.ledger.measuring():
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.result.Finished++
+	}
+}
+
+// call runs section under the lock. wait limits the wait, and ctx the release.
+func (l *load) call(ctx, wait context.Context, names []string, section func()) error {
+	if l.locker.with != nil {
+		return l.locker.with(wait, names[0], section)
 	}
 	held, err := l.locker.acquire(wait, names)
 	if err != nil {
-		// Not every library wraps the context's error.
-		if d, ok := wait.Deadline(); ok && (time.Until(d) <= 0 || errors.Is(err, context.DeadlineExceeded)) {
-			return nil
-		}
 		return err
 	}
 	section()
@@ -124,7 +133,7 @@ func (l *load) call(ctx context.Context, names []string, section func()) error {
 }
 
 // section is the critical section of goroutine g, which has waited since start.
-func (l *load) section(g int, start time.Time) {
+func (l *load) section(g int, start time.Time, hold time.Duration) {
 	if l.spec.Contended {
 		l.ledger.enter(l.spec.Limit)
 		defer l.ledger.leave()
@@ -139,7 +148,7 @@ func (l *load) section(g int, start time.Time) {
 		l.result.Waits = append(l.result.Waits, time.Since(start))
 	}
 	l.mu.Unlock()
-	time.Sleep(l.spec.Hold)
+	time.Sleep(hold)
 }
 
 func (l *load) recordError(err error) {

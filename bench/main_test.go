@@ -178,13 +178,13 @@ func TestBadFlags(t *testing.T) {
 }
 
 func TestStatistics(t *testing.T) {
-	res := result{Sections: []float64{100, 0}, Mallocs: 7}
+	res := result{Sections: []float64{100, 0}, Finished: 80, Mallocs: 7}
 	for i := range 100 {
 		res.Waits = append(res.Waits, time.Duration(100-i)*time.Second)
 	}
 	require.Equal(t, sample{
-		throughput: 50, cycleTime: 20000, commands: 3, serverTime: 10, connections: 2,
-		allocations: 7, fairness: 0.5, p99Wait: 99000, worstWait: 100000,
+		throughput: 50, finished: 40, cycleTime: 20000, commands: 3, serverTime: 10, connections: 2,
+		allocations: 7, fairness: 0.5, medianWait: 50000, p99Wait: 99000, worstWait: 100000,
 	}, newSample(res, usage{commands: 300, micros: 1000, connections: 4}, 2*time.Second))
 
 	rounds := series{{throughput: 8, worstWait: 1}, {throughput: 1, worstWait: 9}, {throughput: 2, worstWait: 2}}

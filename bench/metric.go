@@ -10,21 +10,22 @@ import (
 type metric string
 
 const (
-	throughput        metric = "sections/s"
-	patientThroughput metric = "patient sections/s"
-	patientRatio      metric = "× patient"
-	cycleTime         metric = "µs/section"
-	p99Wait           metric = "p99 wait, ms"
-	worstWait         metric = "worst wait, ms"
-	commands          metric = "commands/section"
-	serverTime        metric = "server µs/section"
-	allocations       metric = "allocations/section"
-	fairness          metric = "Jain index"
-	connections       metric = "new connections/s"
-	heapBytes         metric = "heap bytes"
-	stackBytes        metric = "stack bytes"
-	redisBytes        metric = "Redis bytes"
-	redisKeys         metric = "keys"
+	throughput   metric = "sections/s"
+	finished     metric = "finished/s"
+	capacityUsed metric = "% of capacity"
+	cycleTime    metric = "µs/section"
+	medianWait   metric = "median wait, ms"
+	p99Wait      metric = "p99 wait, ms"
+	worstWait    metric = "worst wait, ms"
+	commands     metric = "commands/section"
+	serverTime   metric = "server µs/section"
+	allocations  metric = "allocations/section"
+	fairness     metric = "Jain index"
+	connections  metric = "new connections/s"
+	heapBytes    metric = "heap bytes"
+	stackBytes   metric = "stack bytes"
+	redisBytes   metric = "Redis bytes"
+	redisKeys    metric = "keys"
 )
 
 // A sample holds the metrics of one measurement.

@@ -11,6 +11,7 @@ import (
 var probes = map[string]func(context.Context, spec, locker) (sample, error){
 	"held":    probeHeld,
 	"waiters": probeWaiters,
+	"burst":   probeBurst,
 	"fence":   probeFence,
 }
 

@@ -68,14 +68,6 @@ func (r *runner) interleave(ctx context.Context, trials []trial, rounds int) ([]
 			binary, s := trials[i].binary, trials[i].spec
 			s.Network.Seed = uint64(round)
 			m, err := r.measure(ctx, binary, s)
-			if err == nil && s.Timeout > 0 {
-				// The baseline is the same load with patient callers: no timeout.
-				s.Timeout = 0
-				var patient sample
-				patient, err = r.measure(ctx, binary, s)
-				m[patientThroughput] = patient[throughput]
-				m[patientRatio] = m[throughput] / patient[throughput]
-			}
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", label(s), err)
 			}
@@ -150,7 +142,9 @@ func (r *runner) measure(ctx context.Context, binary string, s spec) (_ sample, 
 	if res.Errors > 0 {
 		r.warnings = append(r.warnings, fmt.Sprintf("%s: %d calls failed in one round, the last with %q.", label(s), res.Errors, res.LastError))
 	}
-	return newSample(res, used, elapsed), nil
+	m := newSample(res, used, elapsed)
+	m[capacityUsed] = 100 * m[finished] * s.Hold.Seconds()
+	return m, nil
 }
 
 // observe opens the window after the warm-up and returns the servers' usage
@@ -184,6 +178,7 @@ func newSample(res result, used usage, elapsed time.Duration) sample {
 	}
 	m := sample{
 		throughput:  sections / elapsed.Seconds(),
+		finished:    res.Finished / elapsed.Seconds(),
 		cycleTime:   elapsed.Seconds() * 1e6 / sections,
 		commands:    used.commands / sections,
 		serverTime:  used.micros / sections,
@@ -192,6 +187,7 @@ func newSample(res result, used usage, elapsed time.Duration) sample {
 		fairness:    jain(res.Sections),
 	}
 	if len(res.Waits) > 0 {
+		m[medianWait] = quantile(res.Waits, 0.5).Seconds() * 1e3
 		m[p99Wait] = quantile(res.Waits, 0.99).Seconds() * 1e3
 		m[worstWait] = slices.Max(res.Waits).Seconds() * 1e3
 	}

@@ -28,7 +28,14 @@ var scenarios = []scenario{
 	hotName("network-hot", "One hot name, 8 processes, network", contended(lan, 8, 8)),
 	freeNames("network-serial", "One free name, network", free(lan, 1)),
 	freeNames("network-parallel", "64 free names, network", free(lan, 64)),
-	overload(),
+	overload("overload", "Overload with work after the lock, network", spec{
+		Rate: 600, Timeout: 300 * time.Millisecond, Hold: 5 * time.Millisecond, After: 30 * time.Millisecond,
+		WarmUp: 2 * time.Second, Window: 2 * time.Second,
+	}, 1, 8, 32),
+	overload("overload-long", "Overload with long sections, network", spec{
+		Rate: 40, Timeout: 200 * time.Millisecond, Hold: 50 * time.Millisecond,
+		WarmUp: 10 * time.Second, Window: 5 * time.Second,
+	}, 8, 32),
 	sets("sets", "Free sets, network", "One goroutine", free(lan, 1), freeColumns),
 	sets("sets-hot", "Contended sets, network", "Each of 8 processes", contended(lan, 8, 1), contendedColumns),
 	quorum(),
@@ -36,6 +43,7 @@ var scenarios = []scenario{
 	hotName("hot", "One hot name, one process, loopback", contended(network{}, 1, 64)),
 	freeNames("serial", "One free name, loopback", free(network{}, 1), "redislock-withlock"),
 	freeNames("parallel", "64 free names, loopback", free(network{}, 64)),
+	burst(),
 	{
 		id: "memory", title: "Client memory",
 		about: "Growth of the live heap and stacks per lock or waiter, with 2,000 of them. A waiter includes the calling goroutine.",
@@ -80,22 +88,33 @@ func hotName(id, title string, s spec) scenario {
 	}
 }
 
-func overload() scenario {
-	one := spec{
-		Case: "1 process", Contended: true,
-		Network: network{Min: 5 * time.Millisecond, Max: 5 * time.Millisecond},
-		Rate:    1000, Hold: 2 * time.Millisecond, Timeout: 200 * time.Millisecond,
-		WarmUp: time.Second, Window: time.Second,
+// overload returns a table of open loads that exceed what one name can serve.
+func overload(id, title string, s spec, processes ...int) scenario {
+	s.Network, s.Contended = lan, true
+	sc := scenario{
+		id: id, title: title, rounds: 1,
+		about: fmt.Sprintf("%d requests a second arrive for one name. Each has %v for its wait, a section of %v and %v of other work.",
+			s.Rate, s.Timeout, s.Hold, s.After),
+		columns: []metric{throughput, finished, capacityUsed, medianWait, commands, connections},
 	}
-	eight := one
-	eight.Case, eight.Processes = "8 processes", 8
+	for _, s.Processes = range processes {
+		if s.Case = "1 process"; s.Processes > 1 {
+			s.Case = fmt.Sprint(s.Processes, " processes")
+		}
+		sc.rows = append(sc.rows, s.rows("redislock-withlock", "rueidislock", "setnx")...)
+	}
+	return sc
+}
+
+func burst() scenario {
+	// After a long wait, a waiter's own checks are too rare to hide slow pushes.
+	idle := spec{Case: "idle", Probe: "burst", Count: 200, WarmUp: 4 * time.Second}
+	busy := idle
+	busy.Case, busy.Busy = "busy", 4
 	return scenario{
-		id: "overload", title: "Overload, network",
-		about: "1,000 calls a second arrive for one name, each with a 200 ms deadline. Sections take 2 ms and round trips 5 ms. " +
-			"The patient case has the same arrivals and no deadlines. Waits are those of the calls that were served.",
-		rows:    slices.Concat(one.rows(libraries...), eight.rows(libraries...)),
-		columns: []metric{throughput, patientThroughput, patientRatio, p99Wait, worstWait, commands, connections},
-		rounds:  1,
+		id: "burst", title: "A burst of grants, loopback", columns: []metric{medianWait, worstWait}, rounds: 1,
+		about: "200 names, each with one waiter, are released at once. The busy process also runs four goroutines that compute, on two CPUs.",
+		rows:  slices.Concat(idle.rows("redislock", "setnx"), busy.rows("redislock", "setnx")),
 	}
 }
 

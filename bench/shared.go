@@ -33,6 +33,8 @@ func init() {
 
 	semaphore := contended(lan, 8, 8)
 	semaphore.Limit, semaphore.Hold = 8, 2*time.Millisecond
+	readers := contended(lan, 8, 8)
+	readers.Limit, readers.Hold = 64, 2*time.Millisecond
 	var holders []spec
 	for _, n := range []int{10, 1000, 10000} {
 		s := spec{Case: strconv.Itoa(n) + " holders", Probe: "holders", Count: n, Limit: n + 1}
@@ -44,6 +46,11 @@ func init() {
 			id: "shared", title: "One free shared lock, network", columns: freeColumns,
 			about: "One goroutine acquires and releases a name in a loop.",
 			rows:  free(lan, 1).rows("redislock-shared", "redislock"),
+		},
+		scenario{
+			id: "readers", title: "Many readers of one name, network", columns: []metric{throughput, p99Wait, commands, serverTime},
+			about: "64 goroutines in 8 processes share one name, with sections of 2 ms and no pause.",
+			rows:  readers.rows("redislock-shared", "zset"),
 		},
 		scenario{
 			id: "semaphore", title: "A semaphore of 8, network", columns: contendedColumns,

@@ -12,6 +12,7 @@ type spec struct {
 	Case    string // distinguishes rows that have the same adapter
 	Probe   string // a key of probes, or empty for a timed load
 	Count   int    // locks, waiters or holders that the probe creates
+	Busy    int    // goroutines that compute during the probe
 
 	Network    network
 	Nodes      int  // Redis servers
@@ -24,7 +25,8 @@ type spec struct {
 	Hold    time.Duration // length of a section
 	Pause   time.Duration // between the sections of a goroutine
 	Rate    int           // if set, total calls per second, in an open loop
-	Timeout time.Duration // limit on each wait
+	After   time.Duration // work that follows a section
+	Timeout time.Duration // limit on a wait, its section and the work after it
 
 	WarmUp, Window time.Duration
 

@@ -19,6 +19,7 @@ const envWorker = "REDISLOCK_BENCH_WORKER"
 // A result is what one worker measured.
 type result struct {
 	Sections  []float64 // per goroutine
+	Finished  float64   // requests of an open loop that met their deadline
 	Waits     []time.Duration
 	Mallocs   float64 // per section
 	Errors    int     // failed calls, not counting expected timeouts
@@ -116,6 +117,7 @@ func collect(workers []*worker) (result, error) {
 			return all, fmt.Errorf("reading from worker: %w", err)
 		}
 		all.Sections = append(all.Sections, r.Sections...)
+		all.Finished += r.Finished
 		all.Waits = append(all.Waits, r.Waits...)
 		all.Mallocs += r.Mallocs / float64(len(workers))
 		all.Probe = r.Probe
