@@ -18,8 +18,11 @@ import (
 type version string
 
 const (
-	current     version = "current"
-	lastRelease version = "2080a2c"
+	current version = "current"
+
+	firstRelease  version = "6e5f13f" // format 1
+	secondRelease version = "2080a2c" // format 2: another ticket
+	lastRelease   version = "45d36f9" // format 3: shared holders, turns and ticks
 )
 
 const repoRoot = "../../.."
@@ -49,7 +52,7 @@ func workerBinary(t *testing.T, v version) string {
 	}
 	dir, tags := ".", ""
 	if v != current {
-		dir, tags = extract(t, v), "release,release_"+string(v)
+		dir, tags = extract(t, v), "release_"+string(v)
 		require.NoError(t, os.CopyFS(filepath.Join(dir, "worker"), os.DirFS("worker")))
 	}
 	require.NoError(t, run(dir, "go", "build", "-tags="+tags, "-o", binary, "./worker"))

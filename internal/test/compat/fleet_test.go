@@ -14,11 +14,20 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// inBothDirections runs test with the last release and the working tree in
-// each of the two roles.
-func inBothDirections(t *testing.T, test func(t *testing.T, from, to version)) {
-	t.Run("old to new", func(t *testing.T) { test(t, lastRelease, current) })
-	t.Run("new to old", func(t *testing.T) { test(t, current, lastRelease) })
+type exchange func(t *testing.T, from, to version)
+
+// inBothDirections runs test with old and the working tree in each of the two
+// roles.
+func inBothDirections(t *testing.T, old version, test exchange) {
+	t.Run(string(old)+" to current", func(t *testing.T) { test(t, old, current) })
+	t.Run("current to "+string(old), func(t *testing.T) { test(t, current, old) })
+}
+
+// withEachRelease runs test in both directions with every release that can run
+// beside the working tree.
+func withEachRelease(t *testing.T, test exchange) {
+	inBothDirections(t, secondRelease, test)
+	inBothDirections(t, lastRelease, test)
 }
 
 func onEachDeployment(t *testing.T, test func(t *testing.T, servers []*redisserver.Server)) {
@@ -27,7 +36,7 @@ func onEachDeployment(t *testing.T, test func(t *testing.T, servers []*redisserv
 }
 
 func TestFleetExclusion(t *testing.T) {
-	inBothDirections(t, func(t *testing.T, from, to version) {
+	withEachRelease(t, func(t *testing.T, from, to version) {
 		onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 			holder, other := startWorker(t, from, servers...), startWorker(t, to, servers...)
 			fence := holder.acquire("first holder")
@@ -44,7 +53,7 @@ func TestFleetExclusion(t *testing.T) {
 }
 
 func TestFleetServesWaitersInOrder(t *testing.T) {
-	inBothDirections(t, func(t *testing.T, from, to version) {
+	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		holder := startWorker(t, from, server)
 		fence := holder.acquire("")
@@ -75,7 +84,7 @@ func TestFleetServesWaitersInOrder(t *testing.T) {
 }
 
 func TestFleetHandsOffByPush(t *testing.T) {
-	inBothDirections(t, func(t *testing.T, from, to version) {
+	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		holder, waiter := startWorker(t, from, server), startWorker(t, to, server)
 
@@ -98,7 +107,7 @@ func TestFleetHandsOffByPush(t *testing.T) {
 // versions kept separate records. Moving the record ahead of the clock shows
 // that they share it.
 func TestFleetSharesFenceRecord(t *testing.T) {
-	inBothDirections(t, func(t *testing.T, from, to version) {
+	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		a, b := startWorker(t, from, server), startWorker(t, to, server)
 		a.release(a.acquire(""))
@@ -124,13 +133,13 @@ func TestFleetUnderContention(t *testing.T) {
 	})
 }
 
-// contend runs critical sections in processes of both versions, checking
+// contend runs critical sections in processes of three versions, checking
 // exclusion and fencing tokens. All of them keep competing until each has had
 // its share, so that starving one version fails the test.
 func contend(t *testing.T, servers []*redisserver.Server) {
 	const share = 20
 	var workers []*worker
-	versions := []version{lastRelease, current, lastRelease, current}
+	versions := []version{secondRelease, current, lastRelease, current}
 	for _, v := range versions {
 		workers = append(workers, startWorker(t, v, servers...))
 	}
@@ -163,8 +172,8 @@ func contend(t *testing.T, servers []*redisserver.Server) {
 	for caller := range 2 * len(workers) {
 		wg.Go(func() {
 			for !section(caller/2) && !t.Failed() && time.Now().Before(deadline) {
-				// The last release polls a quorum and would starve its own peers.
-				if len(servers) > 1 && versions[caller/2] == lastRelease {
+				// The second release polls a quorum and would starve its own peers.
+				if len(servers) > 1 && versions[caller/2] == secondRelease {
 					time.Sleep(10 * tick)
 				}
 			}

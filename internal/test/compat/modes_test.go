@@ -13,18 +13,15 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// firstRelease writes tickets in format 1.
-const firstRelease version = "6e5f13f"
-
 func (w *worker) acquireBy(method string, arg any) (fence int64) {
 	w.t.Helper()
 	require.NoError(w.t, w.call(method, arg, &fence))
 	return fence
 }
 
-func TestFleetSharedHoldersExcludeLastRelease(t *testing.T) {
+func TestFleetSharedHoldersExcludeSecondRelease(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
-		reader, old := startWorker(t, current, servers...), startWorker(t, lastRelease, servers...)
+		reader, old := startWorker(t, current, servers...), startWorker(t, secondRelease, servers...)
 		fences := []int64{reader.acquireBy("AcquireShared", ""), reader.acquireBy("AcquireShared", "")}
 		for _, fence := range fences {
 			require.ErrorContains(t, old.call("TryAcquire", "", nil), "held")
@@ -34,12 +31,12 @@ func TestFleetSharedHoldersExcludeLastRelease(t *testing.T) {
 	})
 }
 
-func TestFleetLastReleaseKeepsItsPlaceAmongSharedWaiters(t *testing.T) {
+func TestFleetSecondReleaseKeepsItsPlaceAmongSharedWaiters(t *testing.T) {
 	for _, method := range []string{"AcquireShared", "AcquireOneOfTwo"} {
 		t.Run(method, func(t *testing.T) {
 			server := redisserver.Start(t)
 			first, a, b := startWorker(t, current, server), startWorker(t, current, server), startWorker(t, current, server)
-			old, last := startWorker(t, lastRelease, server), startWorker(t, lastRelease, server)
+			old, last := startWorker(t, secondRelease, server), startWorker(t, secondRelease, server)
 			fence := first.acquireBy(method, "")
 			grantOld := old.enqueue("Acquire", "old")
 			grantA, grantB := a.enqueue(method, "a"), b.enqueue(method, "b")
@@ -71,14 +68,14 @@ func TestFleetSharedContentionStarvesNoOne(t *testing.T) {
 			server, deadline := redisserver.Start(t), time.Now().Add(4*timeout)
 			var places, satisfied atomic.Int64 // a writer takes all places
 			var workers []*worker
-			for _, v := range []version{lastRelease, current, lastRelease, current} {
+			for _, v := range []version{secondRelease, current, secondRelease, current} {
 				workers = append(workers, startWorker(t, v, server))
 			}
 			callers := slices.Repeat(workers, 2)
 			var wg sync.WaitGroup
 			for _, w := range callers {
 				method, weight := method, int64(1)
-				if w.version == lastRelease {
+				if w.version == secondRelease {
 					method, weight = "Acquire", limit
 				}
 				wg.Go(func() {
@@ -101,10 +98,10 @@ func TestFleetSharedContentionStarvesNoOne(t *testing.T) {
 	}
 }
 
-// The last release has no queue on a quorum, and takes a free lock again at once.
-func TestFleetBusyLastReleaseStarvesNoReader(t *testing.T) {
+// The second release has no queue on a quorum, and takes a free lock again at once.
+func TestFleetBusySecondReleaseStarvesNoReader(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
-		reader, old := startWorker(t, current, servers...), startWorker(t, lastRelease, servers...)
+		reader, old := startWorker(t, current, servers...), startWorker(t, secondRelease, servers...)
 		var sections atomic.Int64
 		var writing, stop atomic.Bool
 		var writers sync.WaitGroup
@@ -137,7 +134,7 @@ func TestFleetBusyLastReleaseStarvesNoReader(t *testing.T) {
 // the hold, and passes over one that a busy machine delays by 50 ms.
 func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
 	const hold = 2 * time.Second
-	inBothDirections(t, func(t *testing.T, from, to version) {
+	inBothDirections(t, secondRelease, func(t *testing.T, from, to version) {
 		for _, methods := range [][]string{{"Acquire", "AcquireShared", "Acquire"}, {"AcquireShared", "Acquire", "AcquireShared"}} {
 			t.Run(methods[0]+" first", func(t *testing.T) {
 				t.Parallel()
@@ -147,7 +144,7 @@ func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
 				for _, method := range methods {
 					v := current
 					if method == "Acquire" {
-						v = lastRelease
+						v = secondRelease
 					}
 					waiters = append(waiters, startWorker(t, v, server))
 				}
@@ -156,7 +153,7 @@ func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
 				var places atomic.Int64
 				var wg sync.WaitGroup
 				for i, w := range waiters {
-					weight := map[version]int64{current: 1, lastRelease: 2}[w.version]
+					weight := map[version]int64{current: 1, secondRelease: 2}[w.version]
 					wg.Go(func() {
 						var next int64
 						assert.NoError(t, w.call(methods[i], "", &next))

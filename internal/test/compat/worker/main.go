@@ -8,8 +8,7 @@
 // Several addresses form a quorum.
 //
 // To add an operation, add a method to Worker. A build against a release sets
-// the tags "release" and "release_COMMIT"; use them to exclude files that need
-// a newer API.
+// the tag "release_COMMIT"; use it to exclude files that need a newer API.
 package main
 
 import (
