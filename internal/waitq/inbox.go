@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -435,7 +434,6 @@ func (in *Inbox) received(message any) error {
 		in.confirmed()
 	case *redis.Message:
 		in.config.Received(m.Payload)
-		runtime.Gosched() // let the new holder run first
 	}
 	return nil
 }
