@@ -25,10 +25,12 @@ import (
 // docs/recipes.md quotes the functions below and those in examples/schedulers.
 
 func exportUnlessBusy(ctx context.Context, locker *redislock.Locker, export func(ctx context.Context) error) error {
+	ran := false
 	err := locker.WithLock(ctx, "export", 30*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
+		ran = true
 		return export(ctx)
 	}, redislock.WithWait(0))
-	if errors.Is(err, redislock.ErrNotRun) && errors.Is(err, redislock.ErrNotAcquired) {
+	if !ran && errors.Is(err, redislock.ErrNotAcquired) {
 		return nil // another process has the lock
 	}
 	return err
@@ -103,6 +105,10 @@ func TestRecipeSkipIfBusy(t *testing.T) {
 		}))
 		require.NoError(t, exportUnlessBusy(t.Context(), there, func(context.Context) error { exports++; return nil }))
 		require.Equal(t, 2, exports)
+		r.Hold("archive")
+		require.ErrorIs(t, exportUnlessBusy(t.Context(), here, func(ctx context.Context) error {
+			return here.WithLock(ctx, "archive", time.Minute, func(context.Context, *redislock.Lock) error { return nil }, redislock.WithWait(0))
+		}), redislock.ErrNotAcquired, "a busy lock inside the job is a failure")
 		r.Down()
 		require.Error(t, exportUnlessBusy(t.Context(), here, nil), "an outage is not contention")
 	})

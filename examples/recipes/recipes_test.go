@@ -1,0 +1,145 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/redislocktest"
+)
+
+func inVirtualTime(t *testing.T, test func(t *testing.T, r *redislocktest.Redis)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(t, redislocktest.New(t)) })
+}
+
+// A slowCache takes 20 ms for each read.
+type slowCache struct{ redis.Cmdable }
+
+func (c slowCache) Get(ctx context.Context, key string) *redis.StringCmd {
+	time.Sleep(20 * time.Millisecond)
+	return c.Cmdable.Get(ctx, key)
+}
+
+func TestCacheLoadsOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		var loads atomic.Int64
+		var callers sync.WaitGroup
+		// Without singleflight, 400 reads under the lock would take 8 s.
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		for range 4 {
+			cache := &Cache{Client: slowCache{r.Client()}, Locker: redislock.New(r.Client())}
+			cache.Load = func(context.Context, string) (string, error) {
+				loads.Add(1)
+				time.Sleep(time.Second)
+				return "9.90", nil
+			}
+			for range 100 {
+				callers.Go(func() {
+					value, err := cache.Get(ctx, "price")
+					assert.NoError(t, err)
+					assert.Equal(t, "9.90", value)
+				})
+			}
+		}
+		callers.Wait()
+		assert.EqualValues(t, 1, loads.Load())
+	})
+}
+
+func TestCacheFillOutlivesItsFirstCaller(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		loads := 0
+		cache := &Cache{Client: r.Client(), Locker: r.Locker(), Load: func(ctx context.Context, _ string) (string, error) {
+			loads++
+			time.Sleep(time.Second)
+			return "9.90", ctx.Err()
+		}}
+		impatient, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		_, err := cache.Get(impatient, "price")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		value, err := cache.Get(t.Context(), "price")
+		require.NoError(t, err)
+		assert.Equal(t, "9.90", value)
+		assert.Equal(t, 1, loads)
+	})
+}
+
+func TestUnlockByNameReportsLossAndSparesOthers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, m := t.Context(), &Mutexes{Locker: r.Locker()}
+		require.NoError(t, m.Lock(ctx, "a"))
+		time.Sleep(5 * time.Minute)
+		require.NoError(t, m.Unlock(ctx, "a"))
+		require.ErrorContains(t, m.Unlock(ctx, "a"), "not locked")
+
+		require.NoError(t, m.Lock(ctx, "a"))
+		r.Lose("a")
+		require.ErrorContains(t, m.Lock(ctx, "a"), "still in use")
+		require.ErrorIs(t, m.Unlock(ctx, "a"), redislock.ErrNotHeld)
+		require.NoError(t, m.Lock(ctx, "a"))
+		require.NoError(t, m.Unlock(ctx, "a"))
+	})
+}
+
+func TestReleaseByToken(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, here, there := t.Context(), r.Locker(), redislock.New(r.Client())
+		first, err := checkOut(ctx, here, "7")
+		require.NoError(t, err)
+		time.Sleep(10 * time.Minute)
+		_, err = checkOut(ctx, there, "7")
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		require.NoError(t, checkIn(ctx, there, "7", first))
+
+		second, err := checkOut(ctx, here, "7")
+		require.NoError(t, err)
+		require.ErrorIs(t, checkIn(ctx, there, "7", first), redislock.ErrNotHeld)
+		require.NoError(t, checkIn(ctx, here, "7", second))
+	})
+}
+
+func TestOptionalLock(t *testing.T) {
+	failed := errors.New("the work failed")
+	for name, c := range map[string]struct {
+		before, during func(*redislocktest.Redis)
+		runs           int
+		want           error
+	}{
+		"free":               {runs: 1, want: failed},
+		"taken":              {before: func(r *redislocktest.Redis) { r.Hold("resize:cat") }, want: redislock.ErrNotAcquired},
+		"down":               {before: (*redislocktest.Redis).Down, runs: 1, want: failed},
+		"lost while working": {during: func(r *redislocktest.Redis) { r.Lose("resize:cat") }, runs: 1, want: failed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+				if c.before != nil {
+					c.before(r)
+				}
+				runs := 0
+				err := resize(t.Context(), r.Locker(), "cat", func(ctx context.Context) error {
+					runs++
+					if c.during != nil {
+						c.during(r)
+					}
+					time.Sleep(time.Second)
+					assert.NoError(t, ctx.Err())
+					return failed
+				})
+				assert.ErrorIs(t, err, c.want)
+				assert.Equal(t, c.runs, runs)
+			})
+		})
+	}
+}
