@@ -1,4 +1,4 @@
-// Migration shows a service before and after it switches lock libraries. Three
+// Migration shows a service before and after it switches lock libraries. The
 // versions run concurrently, as in a rolling update, and exclude each other.
 package main
 
@@ -40,14 +40,15 @@ func main() {
 
 var errOverlap = errors.New("two processes pay at the same time")
 
-// payConcurrently runs all three versions against one account. Each pays the
+// payConcurrently runs all versions against one account. Each pays the
 // given number of times.
 func payConcurrently(ctx context.Context, client *redis.Client, times int) error {
 	withBSM, withRedsync, withLock := bsm.New(client), redsync.New(goredis.NewPool(client)), newLocker(client)
 	versions := map[string]func(work func(context.Context) error) error{
-		"bsm/redislock": func(work func(context.Context) error) error { return payWithBSM(ctx, withBSM, "7", work) },
-		"redsync":       func(work func(context.Context) error) error { return payWithRedsync(ctx, withRedsync, "7", work) },
-		"this package":  func(work func(context.Context) error) error { return payWithLock(ctx, withLock, "7", work) },
+		"bsm/redislock":         func(work func(context.Context) error) error { return payWithBSM(ctx, withBSM, "7", work) },
+		"redsync":               func(work func(context.Context) error) error { return payWithRedsync(ctx, withRedsync, "7", work) },
+		"this package, polling": func(work func(context.Context) error) error { return payDuringRollout(ctx, withLock, "7", work) },
+		"this package":          func(work func(context.Context) error) error { return payWithLock(ctx, withLock, "7", work) },
 	}
 	var processes sync.WaitGroup
 	var inside atomic.Int32

@@ -74,22 +74,22 @@ type tryOther func(t *testing.T, name string) (release func())
 // announce releases.
 func requireExclusion(t *testing.T, locker *redislock.Locker, try tryOther) {
 	t.Helper()
-	release := try(t, "order:42")
+	release := try(t, "account:42")
 	require.NotNil(t, release)
-	_, err := locker.TryAcquire(t.Context(), "order:42", time.Minute)
+	_, err := locker.TryAcquire(t.Context(), "42", time.Minute)
 	require.ErrorIs(t, err, redislock.ErrNotAcquired)
 
 	granted := make(chan *redislock.Lock)
 	go func() {
-		lock, _ := locker.Acquire(t.Context(), "order:42", time.Minute)
+		lock, _ := locker.Acquire(t.Context(), "42", time.Minute)
 		granted <- lock
 	}()
 	release()
 	lock := <-granted
 	require.NoError(t, lock.Err())
-	require.Nil(t, try(t, "order:42"))
+	require.Nil(t, try(t, "account:42"))
 	require.NoError(t, lock.Release(t.Context()))
-	release = try(t, "order:42")
+	release = try(t, "account:42")
 	require.NotNil(t, release)
 	release()
 }
@@ -135,7 +135,7 @@ func TestRedsyncOnSeveralServers(t *testing.T) {
 		client := newClient(t)
 		clients, pools = append(clients, client), append(pools, goredis.NewPool(client))
 	}
-	locker, err := redislock.NewQuorum(clients, redislock.WithPrefix(""), redislock.WithNodeTimeout(time.Second))
+	locker, err := redislock.NewQuorum(clients, redislock.WithPrefix("account:"), redislock.WithNodeTimeout(time.Second))
 	require.NoError(t, err)
 	requireExclusion(t, locker, tryRedsync(pools...))
 }
@@ -153,7 +153,7 @@ func TestRueidislock(t *testing.T) {
 		})
 		require.NoError(t, err)
 		defer theirs.Close()
-		ours := redislock.New(server.Client(t), redislock.WithPrefix("rueidislock:0:"))
+		ours := redislock.New(server.Client(t), redislock.WithPrefix("rueidislock:0:account:"))
 		requireExclusion(t, ours, func(t *testing.T, name string) func() {
 			_, cancel, err := theirs.TryWithContext(t.Context(), name)
 			if errors.Is(err, rueidislock.ErrNotLocked) {
@@ -168,9 +168,9 @@ func TestRueidislock(t *testing.T) {
 // Inspect also reports locks held through another library.
 func TestInspectShowsAForeignHolder(t *testing.T) {
 	client := newClient(t)
-	lock, err := bsm.Obtain(t.Context(), client, "order:42", time.Minute, &bsm.Options{Metadata: "host-1"})
+	lock, err := bsm.Obtain(t.Context(), client, "account:42", time.Minute, &bsm.Options{Metadata: "host-1"})
 	require.NoError(t, err)
-	info, err := newLocker(client).Inspect(t.Context(), "order:42")
+	info, err := newLocker(client).Inspect(t.Context(), "42")
 	require.NoError(t, err)
 	require.True(t, info.Held)
 	require.Equal(t, lock.Token()+"host-1", info.Token)
