@@ -54,6 +54,10 @@ type AcquireReply struct {
 	Named   bool          // Fence and Value describe the holder
 	Value   string        // the lock's value without the token
 
+	// A quorum sets these for a queued ticket.
+	Place   int64         // in the queue; on one Redis that is Server
+	Stagger time.Duration // how long after Left to check, so that those ahead go first
+
 	// The backend sets these.
 	Overtaken bool // a grant arrived before the reply
 	Final     bool // the attempt failed and leaves no time for another

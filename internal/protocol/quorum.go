@@ -58,7 +58,6 @@ func (a *VoteArgs) Request(cfg *Config, timeout time.Duration, rank int) transpo
 // A Vote is one node's reply to an attempt to acquire.
 type Vote struct {
 	AcquireReply
-	Place    int64         // of the ticket, if Queued
 	PauseIn  time.Duration // until a release should pause; 0 for never
 	Rival    string        // identifies the holder, unless it is foreign
 	Reserved bool          // it is another waiter's turn

@@ -48,6 +48,10 @@ type Registration struct {
 	Place  int64  // queue score from an earlier reply; 0 for the back
 	Stale  string // an earlier ticket to withdraw, or empty
 
+	// Admitted lets a reader enter with an earlier one of its process, ahead of
+	// the tickets that were queued while both waited. Only a quorum reads it.
+	Admitted bool
+
 	// Arrival, if set, is a server time in microseconds that overrides Place.
 	// A quorum ignores it, because its nodes have no common clock.
 	Arrival int64
