@@ -3,7 +3,6 @@ package redislock
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -262,42 +261,6 @@ func TestCanceledWaiterDoesNotBlockOthers(t *testing.T) {
 				require.Zero(t, queues, "the empty queue should be removed")
 			})
 		})
-	}
-}
-
-func TestUndeliveredGrantIgnoresMinHold(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		client := r.Connect()
-		lk := r.lockerOn(client)
-		client.AddHook(panicWithGrant{lk: lk, done: new(atomic.Bool)})
-		require.Panics(t, func() {
-			_, _ = lk.Acquire(context.Background(), "a", time.Minute, WithMinHold(time.Hour))
-		})
-		require.Equal(t, 1, r.Requests(opAcquire))
-		time.Sleep(time.Second)
-		require.False(t, r.Exists("lock:a"))
-	})
-}
-
-// panicWithGrant is a hook that hands the lock to the acquiring call and then
-// panics.
-type panicWithGrant struct {
-	fakeredis.NopHook
-	lk   *Locker
-	done *atomic.Bool
-}
-
-func (h panicWithGrant) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		err := next(ctx, cmd)
-		if cmd.Name() == "evalsha" && h.done.CompareAndSwap(false, true) {
-			now := time.Now()
-			h.lk.queues.Held("lock:a", "holder")
-			w, _ := h.lk.queues.BeginHandoff("lock:a", "holder")
-			h.lk.queues.EndHandoff(w, waitq.HandoffResult{Next: protocol.NextGranted, Sent: now, Fence: now.UnixMicro(), Server: now.UnixMicro()})
-			panic("hook failed")
-		}
-		return err
 	}
 }
 

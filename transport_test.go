@@ -140,7 +140,8 @@ func TestHookPanicLeavesNothingInFlight(t *testing.T) {
 		h := r.RecordTrips()
 		h.Panic.Store(true)
 		for range 2 * transport.Trips {
-			require.PanicsWithValue(t, "hook", func() { _, _ = lk.TryAcquire(context.Background(), "a", time.Minute) })
+			_, err := lk.TryAcquire(context.Background(), "a", time.Minute)
+			require.ErrorContains(t, err, "panicked: hook")
 		}
 		h.Panic.Store(false) // cleanup may be running
 		_, err := lk.TryAcquire(context.Background(), "a", time.Minute)
@@ -250,8 +251,8 @@ func TestHookPanicFailsItsBatch(t *testing.T) {
 	}
 }
 
-// A panic in the caller's goroutine propagates and leaves no lock behind.
-func TestHookPanicPropagatesToCaller(t *testing.T) {
+// With a context that cannot end, the hook runs in the caller's goroutine.
+func TestHookPanicInCallersGoroutineIsAnError(t *testing.T) {
 	for when, after := range map[string]bool{"before": false, "after": true} {
 		t.Run(when+" the request is executed", func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -263,13 +264,14 @@ func TestHookPanicPropagatesToCaller(t *testing.T) {
 					client, hook := r.ConnectWithFaultHook()
 					lk := r.lockerOn(client)
 					hook.Next(opAcquire, 1, fault, after)
-					require.PanicsWithValue(t, "oh no", func() { _, _ = acquire(lk) }, op)
+					_, err := acquire(lk)
+					require.ErrorContains(t, err, "oh no", op)
 					synctest.Wait()
 					require.False(t, r.Exists("lock:a"), op)
 					lock, err := acquire(lk)
 					require.NoError(t, err, op)
 					hook.Next(opExtend, 1, fault, after)
-					require.PanicsWithValue(t, "oh no", func() { _ = lock.Extend(ctx, 30*time.Second) }, op)
+					require.ErrorContains(t, lock.Extend(ctx, 30*time.Second), "oh no", op)
 					time.Sleep(2 * time.Minute)
 					require.NoError(t, lock.Err(), "the watchdog must allow for the shorter TTL")
 
@@ -283,14 +285,14 @@ func TestHookPanicPropagatesToCaller(t *testing.T) {
 					}()
 					synctest.Wait()
 					hook.Next(opRelease, 1, fault, after)
-					require.PanicsWithValue(t, "oh no", func() { _ = lock.Release(ctx) }, op)
+					require.ErrorContains(t, lock.Release(ctx), "oh no", op)
 					require.NoError(t, lock.Release(ctx))
 					require.Less(t, fakeredis.Elapsed(func() { require.NoError(t, <-next, "the waiter should get the lock") }), time.Second)
 					time.Sleep(time.Second) // one of the waiter's attempts may have run late
 					require.False(t, r.Exists("lock:a"))
 					requireIdle(t, lk)
 				}
-				require.Empty(t, r.Logged(fakeredis.HookFaultMessage))
+				require.Len(t, r.Logged(fakeredis.HookFaultMessage), 6)
 			})
 		})
 	}

@@ -20,18 +20,10 @@ func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (protocol.R
 }
 
 func (c *singleClaim) StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error)) {
-	c.startRelease(ctx, c.beginRelease(a), a.Next.To, done)
-}
-
-func (c *singleClaim) startRelease(ctx context.Context, request transport.Request, successor Claim, done func(protocol.ReleaseReply, error)) {
-	call := c.s.conn.Start(ctx, request)
+	call := c.s.conn.Start(ctx, c.beginRelease(a))
 	call.WhenDone(func() {
-		if fallback, ok := call.Request.FallbackFor(call.Err); ok {
-			c.startRelease(ctx, fallback, successor, done)
-			return
-		}
 		reply, err := c.s.conn.Result(ctx, call)
-		done(c.endRelease(ctx, successor, call, reply, err))
+		done(c.endRelease(ctx, a.Next.To, call, reply, err))
 	})
 }
 

@@ -2,6 +2,7 @@ package cleanup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -200,24 +201,17 @@ func (w *worker) send(ctx context.Context, b *batch) {
 	for i, a := range b.attempts {
 		calls[i] = transport.NewCall(ctx, a.request(w.cleaner.cfg))
 	}
-	for attempts := b.attempts; len(attempts) > 0; {
-		conn.RoundTrip(w.server, slices.Clone(calls)) // RoundTrip may modify the slice
-		var again []*attempt
-		var fallbacks []*transport.Call
-		for i, a := range attempts {
-			previous := a.err
-			a.record(calls[i])
-			// A fallback frees the lock but may leave the ticket, so keep retrying.
-			if a.err == nil && a.ticket != nil && transport.HasState(previous, "TRYAGAIN") {
-				a.err = previous
-			}
-			if fallback, ok := calls[i].Request.FallbackFor(calls[i].Err); ok {
-				again, fallbacks = append(again, a), append(fallbacks, transport.NewCall(ctx, fallback))
-			}
+	conn.RoundTrip(w.server, slices.Clone(calls)) // RoundTrip may modify the slice
+	for i, a := range b.attempts {
+		a.record(calls[i])
+		if a.err == nil && a.ticket != nil && calls[i].FellBack() {
+			a.err = errTicketLeft
 		}
-		attempts, calls = again, fallbacks
 	}
 }
+
+// errTicketLeft asks for a retry after a release that could not reach the queue.
+var errTicketLeft = errors.New("the slot is migrating")
 
 // complete settles a batch and calls the hooks.
 func (w *worker) complete(b *batch) {

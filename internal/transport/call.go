@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -11,14 +12,17 @@ type Call struct {
 	Request Request
 	Sent    time.Time // precedes the first write, so leases can count from it
 
-	Reply string // Reply and Err are valid once Done is closed
+	// These are valid once Done is closed.
+	Reply string
 	Err   error
+	Class Class // of Err
 
 	ctx       context.Context // the caller's; may end before the call does
 	self      [1]*Call        // backs a batch of one without an allocation
 	done      chan struct{}   // nil if the call is synchronous
 	finished  atomic.Bool
 	progress  progress
+	fallback  atomic.Pointer[Request] // replaces Request during a slot migration
 	callbacks atomic.Pointer[callback]
 }
 
@@ -31,7 +35,7 @@ type progress struct {
 const (
 	stageQueued    int32 = iota // waiting for a round trip
 	stageSubmitted              // passed to the client, but not written
-	stageWritten                // possibly written; see Once.Args
+	stageWritten                // possibly written; see NoRetryCmd.Args
 )
 
 // A callback is an element of the list that WhenDone builds.
@@ -81,7 +85,7 @@ func (c *Call) Finish(reply string, err error) {
 	if !c.finished.CompareAndSwap(false, true) {
 		return
 	}
-	c.Reply, c.Err = reply, err
+	c.Reply, c.Err, c.Class = reply, err, Classify(err)
 	if c.done == nil {
 		return
 	}
@@ -110,6 +114,26 @@ func (c *Call) WhenDone(f func()) {
 		}
 	}
 }
+
+// current returns the request to send.
+func (c *Call) current() *Request { return cmp.Or(c.fallback.Load(), &c.Request) }
+
+// fallBack drops keys from the request, and reports whether it could.
+func (c *Call) fallBack() bool {
+	r := *c.current()
+	if r.Fallback == nil {
+		return false
+	}
+	if r.keys = r.Fallback(r.keys); r.keys == nil {
+		return false
+	}
+	c.fallback.Store(&r)
+	return true
+}
+
+// FellBack reports whether the request was resent with fewer keys; see
+// [Request.Fallback].
+func (c *Call) FellBack() bool { return c.fallback.Load() != nil }
 
 // dropIfAbandoned fails an unsent call whose context has ended, and reports
 // whether the call is finished.

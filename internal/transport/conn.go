@@ -18,19 +18,11 @@ func (conn Conn) Send(ctx context.Context, r Request) (*Call, string, error) {
 }
 
 // ErrAbandoned is returned by [Conn.SendUnless] when it stops waiting early.
-var ErrAbandoned error = &failure{text: "the reply was not waited for", executed: true, transient: true, outage: true}
+var ErrAbandoned error = &failure{text: "the reply was not waited for", class: replyLost}
 
 // SendUnless is like Send, but calls abandon after each receive from wake, and
 // returns ErrAbandoned if it reports true.
 func (conn Conn) SendUnless(ctx context.Context, r Request, wake <-chan struct{}, abandon func() bool) (*Call, string, error) {
-	c, reply, err := conn.send(ctx, r, wake, abandon)
-	if fallback, ok := r.FallbackFor(err); ok {
-		return conn.SendUnless(ctx, fallback, wake, abandon)
-	}
-	return c, reply, err
-}
-
-func (conn Conn) send(ctx context.Context, r Request, wake <-chan struct{}, abandon func() bool) (*Call, string, error) {
 	if ctx.Done() == nil && abandon == nil {
 		c := conn.Do(ctx, r)
 		return c, c.Reply, conn.callerError(ctx, c.Err, c)
@@ -58,8 +50,7 @@ func (conn Conn) send(ctx context.Context, r Request, wake <-chan struct{}, aban
 	}
 }
 
-// Result returns the outcome of a finished call that was made with Start. It
-// does not apply the Fallback of the request.
+// Result returns the outcome of a finished call that was made with Start.
 func (conn Conn) Result(ctx context.Context, c *Call) (string, error) {
 	return c.Reply, conn.callerError(ctx, c.Err, c)
 }

@@ -96,7 +96,7 @@ func limitOf(ctx context.Context) (limit time.Duration, reached bool) {
 func ContextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if _, reached := limitOf(ctx); reached {
-		return &timeout{failure: failure{text: cause.Error(), executed: true, transient: true, outage: true}, shareable: true}
+		return &timeout{failure: failure{text: cause.Error(), class: replyLost}, shareable: true}
 	}
 	if cause == nil || errors.Is(cause, err) {
 		return err

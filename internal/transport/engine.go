@@ -1,12 +1,15 @@
 // Package transport sends scripts to Redis and classifies their failures. It
 // batches concurrent requests, keeps go-redis from retrying them, follows
-// cluster failovers and waits for replicas. It knows nothing about locks.
+// cluster failovers and waits for replicas. It does not know what the scripts
+// do.
 //
 // A [Request] is a script with its arguments, and a [Call] is one attempt at it.
 // A [Conn] starts the call on an [Engine] and bounds the wait for the reply. The
 // engine picks a pipeline, which batches calls, and the pipeline's sender passes
-// each to go-redis as a [Once]. After an error, [IsTransient] reports whether to
-// retry, and [MaybeExecuted] whether the script may have run.
+// each to go-redis as a [NoRetryCmd]. After an error, [Classify] reports whether
+// to retry, and whether the script may have run.
+//
+// A panic in a hook of the client becomes the error of its calls, a [PanicError].
 package transport
 
 import (

@@ -30,7 +30,7 @@ const (
 
 // observe refreshes the topology if a round trip ended in an outage. Only a
 // successful command proves that the client has a topology.
-func (c *cluster) observe(batch []*Call, cmds []Once) {
+func (c *cluster) observe(batch []*Call, cmds []NoRetryCmd) {
 	for i, call := range batch {
 		switch err := cmds[i].err; {
 		case err == nil:

@@ -2,11 +2,11 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"testing"
 	"time"
 
@@ -85,9 +85,9 @@ func TestErrorClassification(t *testing.T) {
 		{notSent(redis.ErrClosed), false, false, false, false, false},
 		{notSent(context.DeadlineExceeded), true, false, true, false, true},
 		{resent(serverError("MOVED 1 x")), true, true, true, true, true},
-		{notReplicated("0 of 1"), false, false, false, false, false},
+		{notReplicated("0 of 1", refused), false, false, false, false, false},
 		{errReplaced, true, true, true, true, false},
-		{&PanicError{value: "oh"}, false, true, false, false, false},
+		{newPanicError("oh"), false, true, false, false, false},
 		{context.DeadlineExceeded, true, true, true, true, true},
 		{context.Canceled, true, true, true, true, false},
 		{fmt.Errorf("wrapped: %w", notSent(io.EOF)), true, false, true, false, false},
@@ -117,7 +117,7 @@ func TestMaybeCollateral(t *testing.T) {
 
 // A hook can fail a pipeline without setting the errors of its commands.
 func TestCommandWithoutResultGetsPipelineError(t *testing.T) {
-	reply, err := NewOnce(t.Context(), "x").result(errWork)
+	reply, err := NewNoRetryCmd(t.Context(), "x").result(errWork)
 	require.Empty(t, reply)
 	require.Equal(t, errWork, err)
 }
@@ -145,8 +145,6 @@ func TestCommonAndShareable(t *testing.T) {
 		require.Equal(t, c.shareable, Shareable(c.err), "%v", c.err)
 	}
 	require.True(t, HasState(parts{io.EOF, serverError("OOM x")}, "OOM"), "any part may match")
-	require.False(t, isSplit(parts{serverError("TRYAGAIN x")}))
-	require.True(t, isSplit(serverError("TRYAGAIN x")))
 }
 
 func TestSetupErrors(t *testing.T) {
@@ -158,7 +156,7 @@ func TestSetupErrors(t *testing.T) {
 		serverError("NOPERM this user has no permissions to run the 'evalsha' command"),
 		serverError("NOPERM ACL failure in script: User u has no permissions to run the 'set' command"),
 	} {
-		require.False(t, isSetupError(err), err)
+		require.False(t, Classify(err).Has(rejected), err)
 	}
 	for _, text := range []string{
 		"NOPERM this user has no permissions to run the 'select' command or its subcommand", // Redis 6
@@ -174,5 +172,28 @@ func TestSetupErrors(t *testing.T) {
 	require.False(t, IsOutage(redis.ErrClosed))
 	require.True(t, IsOutage(fmt.Errorf("traced: %w", fmt.Errorf("failed to initialize connection options: %w", serverError("NOPERM x")))))
 	require.True(t, IsOutage(serverError("LOADING x")))
-	require.False(t, slices.ContainsFunc(transientStates, func(s string) bool { return isSetupError(serverError(s)) }))
+}
+
+func TestPermanentErrors(t *testing.T) {
+	script := "ERR Error running script (call to f_2597): @user_script:1: @user_script: 1: "
+	for _, err := range []error{
+		redis.ErrClosed, notSent(&tls.CertificateVerificationError{Err: errWork}),
+		serverError("NOPERM x"), serverError("NOAUTH x"), serverError("WRONGPASS x"), serverError("WRONGTYPE x"),
+		serverError("CROSSSLOT x"), serverError("DENIED x"), serverError("ERR DB index is out of range"),
+		serverError("ERR unknown command 'evalsha'"), serverError("unsupported command 'evalsha'"),
+		serverError("ERR ACL failure in script: User u has no permissions to run the 'time' command"),
+		serverError("ERR The user executing the script can't run this command or subcommand"),
+		serverError(script + "The user executing the script can't run this command or subcommand"),
+		notReplicated("x", Permanent), parts{io.EOF, serverError("NOPERM x")},
+	} {
+		require.True(t, Classify(err).Has(Permanent), "%v", err)
+		require.False(t, IsTransient(err), "%v", err)
+	}
+	for _, err := range []error{
+		nil, io.EOF, errors.New("held by NOPERM"), serverError("OOM x"), serverError("LOADING x"),
+		serverError("ERR unfamiliar"), serverError("ERR wrong key 'NOAUTH'"), notReplicated("0 of 1", refused),
+		newPanicError(redis.ErrClosed), parts{io.EOF, serverError("OOM x")},
+	} {
+		require.False(t, Classify(err).Has(Permanent), "%v", err)
+	}
 }

@@ -23,16 +23,19 @@ func FuzzErrorReplies(f *testing.F) {
 		reply := serverError(text)
 		require.False(t, IsServerReply(reply) && IsTransient(reply) && MaybeExecuted(reply), "a transient state must be a refusal")
 		require.True(t, !IsTransient(reply) || IsOutage(reply))
-		for _, state := range refusals {
-			for _, prefix := range []string{"", "ERR ", "-ERR ", "my-proxy.local: "} {
-				reply = serverError(prefix + state + " " + text)
-				require.True(t, HasState(reply, state), "%q", reply)
-				require.False(t, MaybeExecuted(reply), "%q", reply)
-				require.Equal(t, slices.Contains(transientStates, state), IsTransient(reply), "%q", reply)
+		var states []string
+		for _, row := range replies {
+			states = append(states, row.states...)
+			for _, state := range row.states {
+				for _, prefix := range []string{"", "ERR ", "-ERR ", "my-proxy.local: "} {
+					reply = serverError(prefix + state + " " + text)
+					require.True(t, HasState(reply, state), "%q", reply)
+					require.Equal(t, row.class, classOfReply(string(reply)), "%q", reply)
+				}
 			}
 		}
-		if word.MatchString(first) && first != "ERR" && !slices.Contains(refusals, first) {
-			require.False(t, HasState(serverError(first+" "+text), refusals...), "%q", first+" "+text)
+		if word.MatchString(first) && first != "ERR" && first != "ACL" && first != "DB" && !slices.Contains(states, first) {
+			require.False(t, HasState(serverError(first+" "+text), states...), "%q", first+" "+text)
 		}
 	})
 }
@@ -41,7 +44,7 @@ func FuzzErrorReplies(f *testing.F) {
 type fixedReply struct{ value any }
 
 func (r fixedReply) Process(_ context.Context, cmd redis.Cmder) error {
-	cmd.(*Once).SetVal(r.value)
+	cmd.(*NoRetryCmd).SetVal(r.value)
 	return nil
 }
 
@@ -59,7 +62,7 @@ func FuzzReplyTypes(f *testing.F) {
 		if n, isNumber := value.(float64); isNumber && n == float64(int64(n)) {
 			value = int64(n)
 		}
-		cmd := NewOnce(t.Context())
+		cmd := NewNoRetryCmd(t.Context())
 		cmd.SetVal(value)
 		reply, err := cmd.result(nil)
 		want, isText := value.(string)

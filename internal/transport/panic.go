@@ -6,22 +6,21 @@ import (
 )
 
 // A PanicError reports that a hook, mock or wrapper of the client panicked or
-// called runtime.Goexit in a background goroutine, where it would have crashed
-// the program or stranded callers. A panic in the caller's own goroutine is not
-// recovered.
+// called runtime.Goexit. The request may have been executed, and is not retried.
 //
 // It does not wrap the panic value, which could be mistaken for the outcome of
 // the request.
 type PanicError struct {
-	value any // nil after runtime.Goexit
+	failure
 	stack string
 }
 
-func (e *PanicError) Error() string {
-	if e.value == nil {
-		return "a hook or mock of the client called runtime.Goexit"
+func newPanicError(value any) *PanicError {
+	text := "a hook or mock of the client called runtime.Goexit"
+	if value != nil {
+		text = fmt.Sprintf("a hook or mock of the client panicked: %v", value)
 	}
-	return fmt.Sprintf("a hook or mock of the client panicked: %v", e.value)
+	return &PanicError{failure{text: text, class: Executed | Collateral}, string(debug.Stack())}
 }
 
 // Recover runs f and calls failed if f panics or calls runtime.Goexit. After
@@ -30,21 +29,12 @@ func Recover(f func(), failed func(*PanicError)) {
 	returned := false
 	defer func() {
 		if !returned {
-			failed(&PanicError{recover(), string(debug.Stack())})
+			failed(newPanicError(recover()))
 		}
 	}()
 	f()
 	returned = true
 }
-
-// MaybeExecuted returns true, since the outcome is unknown.
-func (e *PanicError) MaybeExecuted() bool { return true }
-
-// Transient returns false, so that a panic is reported at once.
-func (e *PanicError) Transient() bool { return false }
-
-// Outage returns false.
-func (e *PanicError) Outage() bool { return false }
 
 // A Log receives errors that need attention. It must not block.
 type Log interface {

@@ -67,7 +67,7 @@ func (p *pipeline) Primaries(context.Context) ([]Processor, error) {
 	return []Processor{p.client}, nil
 }
 
-func (p *pipeline) RoundTrip(_ string, calls []*Call) { p.sendWithRecovery(calls) }
+func (p *pipeline) RoundTrip(_ string, calls []*Call) { p.send(calls) }
 
 func (p *pipeline) Coalesce(n int) { p.coalescer.expect(n) }
 
@@ -95,7 +95,7 @@ func (p *pipeline) Do(ctx context.Context, r Request) *Call {
 		<-c.Done()
 		return c
 	}
-	defer p.endTrip(id) // even if a client hook panics
+	defer p.endTrip(id) // even if a client hook calls runtime.Goexit
 	p.send(c.self[:])
 	return c
 }
@@ -164,7 +164,7 @@ func (p *pipeline) run(id int, batch []*Call) {
 		}
 	}()
 	for batch != nil {
-		p.sendWithRecovery(batch)
+		p.send(batch)
 		if len(batch) > 1 {
 			runtime.Gosched() // let the callers queue their next requests
 		}

@@ -41,7 +41,7 @@ func (h *erraticServer) reply(cmds ...redis.Cmder) error {
 	}
 	time.Sleep(rand.N(3 * time.Millisecond))
 	for _, cmd := range cmds {
-		cmd.(*Once).SetVal(ReplyDone)
+		cmd.(*NoRetryCmd).SetVal(ReplyDone)
 	}
 	return nil
 }

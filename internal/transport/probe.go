@@ -13,12 +13,12 @@ import (
 // in this file find out by standing in for an argument: go-redis has to call
 // MarshalBinary to write one. Hooks that log the command call String instead.
 
-// A writeProbe is an argument that calls a WriteHook when it is written.
+// A writeProbe is an argument that notes when it is written.
 type writeProbe struct {
-	hook    WriteHook // nil if the probe is not installed
+	hook    WriteHook // may be nil
 	watch   *watch
-	text    []byte
-	buf     [20]byte // backs text for a number
+	text    []byte   // nil if the probe is not installed
+	buf     [20]byte // backs a short text
 	written atomic.Bool
 }
 
@@ -28,7 +28,7 @@ func (p *writeProbe) install(r *Request, arg *any) {
 	case int64:
 		p.text = strconv.AppendInt(p.buf[:0], value, 10)
 	case string:
-		p.text = []byte(value)
+		p.text = append(p.buf[:0], value...)
 	default:
 		return
 	}
@@ -36,10 +36,14 @@ func (p *writeProbe) install(r *Request, arg *any) {
 	*arg = p
 }
 
+func (p *writeProbe) installed() bool { return p.text != nil }
+
 func (p *writeProbe) MarshalBinary() ([]byte, error) {
 	p.written.Store(true)
 	p.watch.enter(stageWritten)
-	p.hook.OnWrite()
+	if p.hook != nil {
+		p.hook.OnWrite()
+	}
 	return p.text, nil
 }
 
@@ -48,7 +52,7 @@ func (p *writeProbe) String() string { return string(p.text) }
 // neverWritten reports whether the command with these arguments was certainly
 // not written. That is unknown if a client hook has replaced the probe.
 func (p *writeProbe) neverWritten(args []any) bool {
-	return p.hook != nil && args[len(args)-1] == any(p) && !p.written.Load()
+	return p.installed() && args[len(args)-1] == any(p) && !p.written.Load()
 }
 
 // A writeRecorder is an argument that counts the writes of its command.

@@ -59,8 +59,8 @@ func (rp *replication) maxWait() time.Duration { return rp.timeout + 200*time.Mi
 
 // process runs cmds and a WAIT in one pipeline, and fails the commands whose
 // writes too few replicas acknowledged. The client must use a single server.
-func (rp *replication) process(ctx context.Context, client Client, batch []*Call, cmds []Once) {
-	wait := NewOnce(ctx, "wait", rp.replicas, int64((rp.timeout+time.Millisecond-1)/time.Millisecond))
+func (rp *replication) process(ctx context.Context, client Client, batch []*Call, cmds []NoRetryCmd) {
+	wait := NewNoRetryCmd(ctx, "wait", rp.replicas, int64((rp.timeout+time.Millisecond-1)/time.Millisecond))
 	process(ctx, client, cmds, wait)
 	for i, c := range batch {
 		if cmd := &cmds[i]; needsAcknowledgement(c, cmd) {
@@ -71,7 +71,7 @@ func (rp *replication) process(ctx context.Context, client Client, batch []*Call
 
 // needsAcknowledgement reports whether cmd made a write that replicas must
 // acknowledge. It fails cmd if the reply is malformed.
-func needsAcknowledgement(c *Call, cmd *Once) (wrote bool) {
+func needsAcknowledgement(c *Call, cmd *NoRetryCmd) (wrote bool) {
 	if cmd.err == nil {
 		wrote, cmd.err = c.Request.Acknowledged(cmd.reply)
 	}
@@ -79,7 +79,7 @@ func needsAcknowledgement(c *Call, cmd *Once) (wrote bool) {
 }
 
 // waitError returns nil if enough replicas acknowledged.
-func (rp *replication) waitError(wait *Once) error {
+func (rp *replication) waitError(wait *NoRetryCmd) error {
 	n, err := wait.Int()
 	switch {
 	case err == nil && n >= rp.replicas:
@@ -87,13 +87,13 @@ func (rp *replication) waitError(wait *Once) error {
 	case MaybeExecuted(err): // no reply, so the count is unknown
 		return err
 	case err != nil:
-		return notReplicated(err.Error())
+		return notReplicated(err.Error(), Classify(err))
 	}
-	return notReplicated(fmt.Sprintf("%d of %d replicas have acknowledged it within %s", n, rp.replicas, rp.timeout))
+	return notReplicated(fmt.Sprintf("%d of %d replicas have acknowledged it within %s", n, rp.replicas, rp.timeout), refused)
 }
 
 // processOnServer is process for a client that is not known to use a cluster.
-func (rp *replication) processOnServer(ctx context.Context, client Client, batch []*Call, cmds []Once) {
+func (rp *replication) processOnServer(ctx context.Context, client Client, batch []*Call, cmds []NoRetryCmd) {
 	if err := rp.checkUnsharded(ctx, client); err != nil {
 		for i := range cmds {
 			cmds[i].err = err
@@ -121,7 +121,7 @@ func (rp *replication) checkUnsharded(ctx context.Context, client Client) error 
 		}
 	}
 	if len(primaries) > 1 {
-		return notReplicated("WAIT on a cluster needs a client with the methods ForEachMaster, MasterForKey and ReloadState")
+		return notReplicated("WAIT on a cluster needs a client with the methods ForEachMaster, MasterForKey and ReloadState", Permanent)
 	}
 	rp.unsharded.Store(true)
 	return nil
@@ -133,7 +133,7 @@ func (rp *replication) checkUnsharded(ctx context.Context, client Client) error 
 // connection of a script. That client bypasses the hooks of the cluster client,
 // which may rewrite keys. A script therefore goes through the cluster client
 // first and, if it wrote, is replayed verbatim on its primary before the WAIT.
-func (rp *replication) confirmOnPrimaries(ctx context.Context, c *cluster, batch []*Call, cmds []Once) {
+func (rp *replication) confirmOnPrimaries(ctx context.Context, c *cluster, batch []*Call, cmds []NoRetryCmd) {
 	var pending []int
 	for i, call := range batch {
 		if needsAcknowledgement(call, &cmds[i]) && !call.Finished() {
@@ -155,12 +155,12 @@ func (rp *replication) confirmOnPrimaries(ctx context.Context, c *cluster, batch
 
 // replay repeats the commands at the given indexes, with one pipeline and WAIT
 // for each primary, and replaces their results.
-func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cmds []Once, indexes []int) {
+func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cmds []NoRetryCmd, indexes []int) {
 	byPrimary := make(map[*redis.Client][]int)
 	for _, i := range indexes {
 		cmd := &cmds[i]
 		if cmd.writes.last == nil {
-			cmd.err = notReplicated("a hook of the client replaced the command")
+			cmd.err = notReplicated("a hook of the client replaced the command", refused)
 			continue
 		}
 		primary, err := c.topology.MasterForKey(ctx, fmt.Sprintf("%s", cmd.writes.last[firstKey]))
@@ -169,7 +169,7 @@ func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cm
 		}
 	}
 	for primary, indexes := range byPrimary {
-		calls, replays := make([]*Call, len(indexes)), make([]Once, len(indexes))
+		calls, replays := make([]*Call, len(indexes)), make([]NoRetryCmd, len(indexes))
 		for j, i := range indexes {
 			args := cmds[i].writes.last
 			args[1] = cmds[i].writes.text

@@ -71,8 +71,7 @@ func TestQuotedTextIsNotAState(t *testing.T) {
 		"",
 	} {
 		require.False(t, IsTransient(serverError(text)), text)
-		require.False(t, HasState(serverError(text), "NOSCRIPT"), text)
-		require.False(t, isSplit(serverError(text)), text)
+		require.False(t, HasState(serverError(text), "NOSCRIPT", "TRYAGAIN"), text)
 	}
 }
 

@@ -9,6 +9,12 @@ type Request struct {
 	keys   []any
 	args   []any
 
+	// Tag, if set, must begin the reply, and is removed from it along with one
+	// space. Any other reply counts as lost. While go-redis before 9.24 follows
+	// a maintenance notification, two callers can share a connection and read
+	// each other's replies.
+	Tag string
+
 	Timeout   time.Duration // how long one attempt waits for its reply
 	WriteHook WriteHook     // optional; the request must have an argument
 	// Acknowledged, if set, reports whether a reply describes a write that
@@ -45,17 +51,6 @@ func (s *Script) Request(timeout time.Duration, keys []any, args ...any) Request
 
 // Key returns the first key.
 func (r *Request) Key() string { return r.keys[0].(string) }
-
-// FallbackFor returns r with fewer keys if err reports a slot migration and
-// r.Fallback allows it.
-func (r *Request) FallbackFor(err error) (fallback Request, ok bool) {
-	if r.Fallback == nil || !isSplit(err) {
-		return Request{}, false
-	}
-	fallback = *r
-	fallback.keys, fallback.progress = r.Fallback(r.keys), nil
-	return fallback, fallback.keys != nil
-}
 
 // firstKey is the index of the first key in an EVAL or EVALSHA command.
 const firstKey = 3

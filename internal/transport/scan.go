@@ -75,7 +75,7 @@ type scanPage struct {
 }
 
 func scan(ctx context.Context, on Processor, cursor, pattern string) (s scanPage, err error) {
-	cmd := NewOnce(ctx, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
+	cmd := NewNoRetryCmd(ctx, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
 	if err := on.Process(ctx, cmd); err != nil {
 		return s, err
 	}

@@ -17,15 +17,15 @@ func TestNewScriptStripsComments(t *testing.T) {
 	require.Equal(t, s.Digest, NewScript("a\nb\n").Digest)
 }
 
-func TestIsNoScript(t *testing.T) {
-	require.True(t, isNoScript(serverError("ERR proxy: NOSCRIPT No matching script")))
-	require.False(t, isNoScript(nil))
-	require.False(t, isNoScript(errWork))
-	require.False(t, isNoScript(fmt.Errorf("NOSCRIPT, but not from Redis")))
+func TestHasState(t *testing.T) {
+	require.True(t, HasState(serverError("ERR proxy: NOSCRIPT No matching script"), "NOSCRIPT"))
+	require.True(t, HasState(serverError("ERR Out of memory"), "OOM"))
+	require.False(t, HasState(nil, "NOSCRIPT"))
+	require.False(t, HasState(fmt.Errorf("NOSCRIPT, but not from Redis"), "NOSCRIPT"))
 }
 
 func TestTruncatedReplyIsAnError(t *testing.T) {
-	cmd := NewOnce(t.Context(), "evalsha", "name")
+	cmd := NewNoRetryCmd(t.Context(), "evalsha", "name")
 	cmd.SetVal("") // as go-redis does
 	cmd.SetErr(context.DeadlineExceeded)
 	cmd.keepReply()
@@ -35,7 +35,7 @@ func TestTruncatedReplyIsAnError(t *testing.T) {
 
 func TestIntegerReplies(t *testing.T) {
 	reply := func(n int64, err error) (string, error) {
-		cmd := NewOnce(t.Context(), "evalsha", "x")
+		cmd := NewNoRetryCmd(t.Context(), "evalsha", "x")
 		cmd.SetVal(n)
 		cmd.SetErr(err)
 		return cmd.result(nil)
@@ -55,21 +55,11 @@ func encoded(r Request) []any {
 	return args
 }
 
-func TestRequestEncodingAndFallback(t *testing.T) {
+func TestRequestEncoding(t *testing.T) {
 	s := NewScript("return 1\n")
 	r := s.Request(time.Second, []any{"a", "b"}, "x", 2)
 	require.Equal(t, []any{"evalsha", s.Digest, 2, "a", "b", "x", 2}, encoded(r))
 	require.Equal(t, "a", r.Key())
 	require.Equal(t, []any{"a", "b"}, r.keys)
 	require.Equal(t, []any{"x", 2}, r.args)
-	again := serverError("TRYAGAIN Multiple keys request during rehashing of slot")
-	_, ok := r.FallbackFor(again)
-	require.False(t, ok, "no fallback was allowed")
-	r.Fallback = func(keys []any) []any { return keys[:1] }
-	_, ok = r.FallbackFor(serverError("CLUSTERDOWN"))
-	require.False(t, ok)
-	r, ok = r.FallbackFor(again)
-	require.True(t, ok)
-	require.Equal(t, []any{"evalsha", s.Digest, 1, "a", "x", 2}, encoded(r))
-	require.Equal(t, time.Second, r.Timeout)
 }

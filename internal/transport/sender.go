@@ -19,26 +19,29 @@ type sender struct {
 	addr    string   // of the cluster node; empty if unknown
 }
 
-// sendWithRecovery is like send, but fails the batch if the client panics.
-func (s *sender) sendWithRecovery(batch []*Call) {
-	Recover(func() { s.send(batch) }, func(err *PanicError) {
+// send finishes every call of batch, even if the client panics. This is the one
+// place where a script meets the client's hooks, so callers need no recovery of
+// their own.
+func (s *sender) send(batch []*Call) {
+	Recover(func() { s.exchange(batch) }, func(err *PanicError) {
 		err.Log(s.log)
 		for _, c := range batch {
-			if c != nil { // send removes abandoned calls
+			if c != nil { // exchange removes abandoned calls
 				c.Finish("", err)
 			}
 		}
 	})
 }
 
-// send finishes every call of batch. It resends a request only after one of two
-// replies, both of which mean that the request was not executed:
+// exchange finishes every call of batch. It resends a request only after one of
+// three replies, all of which mean that the request was not executed:
 //
 //   - NOSCRIPT, after a restart, a failover or SCRIPT FLUSH. Sending the source
 //     also caches the script again.
 //   - READONLY, until a new connection has given the same reply. A cluster
 //     client handles this itself.
-func (s *sender) send(batch []*Call) {
+//   - TRYAGAIN, for as long as [Request.Fallback] can drop keys.
+func (s *sender) exchange(batch []*Call) {
 	withSource := false
 	lastAttempt := 0 // for READONLY; set at the first such reply
 	for attempt := 0; ; attempt++ {
@@ -50,15 +53,17 @@ func (s *sender) send(batch []*Call) {
 		sentSource := withSource
 		for i, c := range batch {
 			reply, err := cmds[i].reply, cmds[i].err
-			demoted := err != nil && s.cluster == nil && HasState(err, "READONLY")
+			demoted := s.cluster == nil && HasState(err, "READONLY")
 			if demoted && lastAttempt == 0 {
 				lastAttempt = attempt + attemptsToRedial(s.client)
 			}
 			switch {
-			case !sentSource && isNoScript(err):
+			case !sentSource && HasState(err, "NOSCRIPT"):
 				again, withSource = append(again, c), true
 				lastAttempt = 0 // this attempt closed no connection
 			case demoted && attempt < lastAttempt:
+				again = append(again, c)
+			case HasState(err, "TRYAGAIN") && c.fallBack():
 				again = append(again, c)
 			default:
 				c.Finish(reply, c.Request.Script.nameCommand(err))
@@ -69,7 +74,7 @@ func (s *sender) send(batch []*Call) {
 }
 
 // roundTrip sends batch once and returns one settled command for each call.
-func (s *sender) roundTrip(batch []*Call, withSource bool) []Once {
+func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 	ctx, cancel := batchContext(batch)
 	defer cancel()
 	cmds := s.commands(batch, withSource)
@@ -89,15 +94,15 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []Once {
 	return cmds
 }
 
-func (s *sender) commands(batch []*Call, withSource bool) []Once {
+func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {
 	total := 0
 	for _, c := range batch {
-		total += c.Request.numArgs()
+		total += c.current().numArgs()
 	}
 	cmds, args := allocCommands(len(batch), total)
 	for i, c := range batch {
-		n := c.Request.numArgs()
-		cmds[i].init(c.ctx, &c.Request, args[:n:n], withSource)
+		n := c.current().numArgs()
+		cmds[i].init(c.ctx, c.current(), args[:n:n], withSource)
 		args = args[n:]
 		if s.mayRedirect && (len(batch) > 1 || s.replicas != nil) {
 			cmds[i].recordWrites(s.replicas != nil)
@@ -108,13 +113,13 @@ func (s *sender) commands(batch []*Call, withSource bool) []Once {
 
 // allocCommands allocates n commands and their arguments. A lone command of
 // ordinary size, which is the uncontended case, takes a single allocation.
-func allocCommands(n, args int) ([]Once, []any) {
+func allocCommands(n, args int) ([]NoRetryCmd, []any) {
 	const inline = 13 // enough for a release with a handoff
 	if n > 1 || args > inline {
-		return make([]Once, n), make([]any, args)
+		return make([]NoRetryCmd, n), make([]any, args)
 	}
 	one := new(struct {
-		cmd  [1]Once
+		cmd  [1]NoRetryCmd
 		args [inline]any
 	})
 	return one.cmd[:], one.args[:args]
@@ -123,7 +128,7 @@ func allocCommands(n, args int) ([]Once, []any) {
 // process runs cmds, followed by last unless it is nil, and settles cmds. A
 // lone command is not pipelined, so the client's pool and hooks treat it like
 // any other.
-func process(ctx context.Context, client Client, cmds []Once, last redis.Cmder) {
+func process(ctx context.Context, client Client, cmds []NoRetryCmd, last redis.Cmder) {
 	if len(cmds) == 1 && last == nil {
 		cmds[0].settle(client.Process(ctx, &cmds[0]))
 		return

@@ -15,7 +15,7 @@ type fault struct {
 var faults = []fault{
 	{"retries share arguments that a hook rewrites", "mixed,single,hooks", []patch{
 		{"internal/transport/request.go", "type Request struct {", "type Request struct {\nshared []any"},
-		{"internal/transport/once.go", "r.encode(args, withSource)", `r.encode(args, withSource)
+		{"internal/transport/command.go", "r.encode(args, withSource)", `r.encode(args, withSource)
 			if r.shared != nil {
 				copy(args[firstKey:firstKey+len(r.keys)], r.shared[firstKey:])
 			}
@@ -38,7 +38,7 @@ var faults = []fault{
 		{"lock.go", "l.term.MayBeCutTo(ttl)", ""},
 	}},
 	{"a batch that a cluster client resends keeps its first error", "reshard", []patch{
-		{"internal/transport/once.go", "!cmd.writes.explains(err)", "false"},
+		{"internal/transport/command.go", "!cmd.writes.explains(err)", "false"},
 	}},
 	{"a suspension goes unnoticed after the wall clock was set back", "laptop", []patch{
 		{"internal/lease/clocks.go", "terms := make(", `if c.marks[0].lag(c.now()) > -time.Millisecond {

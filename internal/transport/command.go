@@ -1,47 +1,55 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// Once is a command that go-redis does not retry, except after a cluster
+// NoRetryCmd is a command that go-redis does not retry, except after a cluster
 // redirect or a failure to get a connection.
 //
 // A redis.Script would be retried silently after a lost reply, so a release
 // that succeeded could report that it found nothing.
 //
-// A Once owns its arguments and must not be reused, because client hooks may
+// A NoRetryCmd owns its arguments and must not be reused, because client hooks may
 // modify them in place, for example to prefix keys. It is passed by pointer
 // because mocks set the reply by reflection.
-type Once struct {
+type NoRetryCmd struct {
 	redis.Cmd // embedded by value to save an allocation
 
 	probe    writeProbe
 	writes   *writeRecorder // nil unless recordWrites was called
 	progress *progress      // nil if the command has no Call
+	tag      string         // see Request.Tag
 	frozen   bool           // hooks cannot modify the arguments
 
 	reply string // reply and err are set by settle
 	err   error
 }
 
-// NewOnce returns a command with the given name and arguments.
-func NewOnce(ctx context.Context, args ...any) *Once {
-	return &Once{Cmd: *redis.NewCmd(ctx, args...)}
+// NewNoRetryCmd returns a command with the given name and arguments.
+func NewNoRetryCmd(ctx context.Context, args ...any) *NoRetryCmd {
+	return &NoRetryCmd{Cmd: *redis.NewCmd(ctx, args...)}
 }
 
+// Once and NewOnce are the former names of NoRetryCmd and NewNoRetryCmd.
+type Once = NoRetryCmd
+
+var NewOnce = NewNoRetryCmd
+
 // init makes cmd the command for r, using args as storage.
-func (cmd *Once) init(ctx context.Context, r *Request, args []any, withSource bool) {
+func (cmd *NoRetryCmd) init(ctx context.Context, r *Request, args []any, withSource bool) {
 	r.encode(args, withSource)
-	if r.WriteHook != nil {
+	if r.WriteHook != nil || r.Tag != "" {
 		cmd.probe.install(r, &args[len(args)-1])
 	}
 	cmd.Cmd = *redis.NewCmd(ctx, args...)
-	cmd.progress = r.progress
+	cmd.progress, cmd.tag = r.progress, r.Tag
 	cmd.progress.stage.CompareAndSwap(stageQueued, stageSubmitted)
 	cmd.progress.watch.enter(stageSubmitted)
 }
@@ -49,10 +57,10 @@ func (cmd *Once) init(ctx context.Context, r *Request, args []any, withSource bo
 // Args returns the arguments and marks the command as possibly written. Hooks
 // and cluster routing call it too, so a marked command may still be unwritten.
 // A writeProbe is exact, but breaks mocks that compare arguments.
-func (cmd *Once) Args() []any {
+func (cmd *NoRetryCmd) Args() []any {
 	if p := cmd.progress; p != nil {
 		p.stage.Store(stageWritten)
-		if cmd.probe.hook == nil {
+		if !cmd.probe.installed() {
 			p.watch.enter(stageWritten)
 		}
 	}
@@ -63,10 +71,10 @@ func (cmd *Once) Args() []any {
 }
 
 // NoRetry stops go-redis from retrying the command, or a pipeline with it.
-func (*Once) NoRetry() bool { return true }
+func (*NoRetryCmd) NoRetry() bool { return true }
 
 // recordWrites makes cmd count its writes and optionally keep their arguments.
-func (cmd *Once) recordWrites(keepArgs bool) {
+func (cmd *NoRetryCmd) recordWrites(keepArgs bool) {
 	args := cmd.Cmd.Args()
 	cmd.writes = &writeRecorder{text: args[1].(string)}
 	if keepArgs {
@@ -78,25 +86,34 @@ func (cmd *Once) recordWrites(keepArgs bool) {
 // keepReply clears the error of a command whose reply was read. go-redis fails
 // a whole pipeline when the connection breaks partway. An empty string does not
 // count, since a truncated reply leaves one.
-func (cmd *Once) keepReply() {
+func (cmd *NoRetryCmd) keepReply() {
 	text, ok := cmd.Val().(string)
 	if ok && text != "" || cmd.Val() == int64(1) {
 		cmd.SetErr(nil)
 	}
 }
 
-// ReplyDone stands for the integer reply 1, which scripts use for plain success
-// because reading it allocates nothing. They return no other integer.
+// ReplyDone stands for plain success, which a script reports with its bare tag
+// or the integer 1.
 const ReplyDone = "done"
 
 // settle stores the result of the command.
-func (cmd *Once) settle(tripErr error) { cmd.reply, cmd.err = cmd.result(tripErr) }
+func (cmd *NoRetryCmd) settle(tripErr error) { cmd.reply, cmd.err = cmd.result(tripErr) }
 
 // result returns the reply of a script. tripErr is the error of the whole round
 // trip, which applies if a hook stopped the command without setting its error.
-func (cmd *Once) result(tripErr error) (string, error) {
+func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 	if cmd.Err() == nil && cmd.Val() == nil && tripErr != nil {
 		return "", cmd.markUnsent(tripErr)
+	}
+	replied := cmd.Err() == nil || errors.Is(cmd.Err(), redis.Nil)
+	if text, _ := cmd.Val().(string); replied && cmd.tag != "" {
+		if body, ok := strings.CutPrefix(text, cmd.tag); ok {
+			return cmp.Or(strings.TrimPrefix(body, " "), ReplyDone), nil
+		}
+		if !cmd.probe.neverWritten(cmd.Cmd.Args()) { // a mock need not know of tags
+			return "", errCrossed
+		}
 	}
 	if cmd.Err() == nil && cmd.Val() == int64(1) {
 		return ReplyDone, nil
@@ -118,7 +135,7 @@ func (cmd *Once) result(tripErr error) (string, error) {
 
 // markUnsent wraps err if the command was never written. A connection that
 // breaks during setup gives the same error as one that breaks later.
-func (cmd *Once) markUnsent(err error) error {
+func (cmd *NoRetryCmd) markUnsent(err error) error {
 	if !cmd.probe.neverWritten(cmd.Cmd.Args()) || !MaybeExecuted(err) {
 		return err
 	}

@@ -1,0 +1,230 @@
+package transport
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A Class is the set of facts that are known about a failure. Success has none.
+type Class uint8
+
+const (
+	// Executed: the request may have run, or may still.
+	Executed Class = 1 << iota
+	// Late: the request may run at any later time, because the server was not
+	// seen to close its connection.
+	Late
+	// Transient: a prompt retry may succeed.
+	Transient
+	// Outage: a caller that is waiting or holding should keep trying.
+	Outage
+	// Permanent: the setup is wrong, and somebody has to correct it. An
+	// unfamiliar error is not permanent, since giving up by mistake costs more
+	// than retrying.
+	Permanent
+	// Collateral: another request in the batch may be to blame, by making a hook
+	// reject the batch or the connection drop. Slow failures are left out,
+	// because retrying them one by one would delay other requests.
+	Collateral
+	// common: any other request for the same key would fail likewise.
+	common
+)
+
+// Has reports whether c includes all of facts.
+func (c Class) Has(facts Class) bool { return c&facts == facts }
+
+// The kinds of failure.
+const (
+	// The server did not get the request, or cannot serve yet.
+	unavailable = Transient | Outage
+	// The request may have arrived, but its reply did not.
+	replyLost = unavailable | Executed
+	// The connection broke, or a hook failed.
+	dropped = replyLost | Collateral
+	// The server rejected the connection rather than the command. A first
+	// request reports that at once, but one that follows a success waits, since a
+	// password or an ACL may be in the middle of a change.
+	rejected = Permanent | Outage | common
+	// The server understood the request and did nothing.
+	refused Class = 0
+	// The reply proves nothing, since it may come from a proxy.
+	unfamiliar = Executed
+)
+
+// replies classifies error replies by their state; see HasState. The codes are
+// the same in Redis 6.2 to 8.8 and Valkey 8.0 and 9.1, although the text after
+// them differs. Codes that answer only commands which we do not send are left
+// out, and so is Valkey's REDIRECT, which is opt-in.
+var replies = []struct {
+	class  Class
+	states []string
+}{
+	{unavailable | common, []string{
+		"LOADING",     // starting, or syncing from a primary
+		"BUSY",        // running a long script or module command
+		"READONLY",    // demoted to a replica
+		"MASTERDOWN",  // a replica without a primary (replica-serve-stale-data no)
+		"NOREPLICAS",  // below min-replicas-to-write
+		"CLUSTERDOWN", // the cluster is down or the slot is not served
+		"TRYAGAIN",    // the slot is migrating
+		nonLocal,
+		"max number of clients reached",
+		"max number of clients + cluster connections reached",
+	}},
+	{rejected, []string{"NOAUTH", "WRONGPASS", "invalid password", "Client sent AUTH", "AUTH", "DB index"}},
+	{refused | common, []string{"OOM", "MISCONF"}}, // outlast a prompt retry
+	{refused | common | Permanent, []string{"WRONGTYPE", "NOPERM"}},
+	{refused | Permanent, []string{
+		"CROSSSLOT", "DENIED", "unknown command", "unsupported command",
+		"ACL failure", "The user executing the script", // NOPERM inside a script
+	}},
+	{refused, []string{"NOSCRIPT", "MOVED", "ASK", "wrong number of arguments"}},
+	{dropped | Late, proxyFailures},
+}
+
+// Classify returns what is known about a request that ended with err.
+func Classify(err error) Class {
+	if err == nil {
+		return 0 // avoid the allocations for errors.As
+	}
+	class := classOfCause(err)
+	if IsContextError(err) || IsTimeout(err) {
+		// One caller's context or TTL can cause these.
+		class &^= common | Collateral
+		if class.Has(Executed) {
+			class |= Late
+		}
+	}
+	return class
+}
+
+func classOfCause(err error) Class {
+	var f Failure
+	var reply redis.Error
+	switch {
+	case errors.As(err, &f):
+		return classOfFailure(f)
+	case errors.As(err, &reply) && isHandshake(err, reply):
+		return rejected
+	case errors.As(err, &reply):
+		return classOfReply(reply.Error())
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return rejected
+	case errors.Is(err, redis.ErrClosed):
+		return Permanent | common
+	case errors.Is(err, redis.ErrPoolTimeout), errors.Is(err, redis.ErrPoolExhausted):
+		return unavailable
+	case isDialError(err):
+		return unavailable | common
+	}
+	return dropped
+}
+
+func classOfReply(text string) Class {
+	state := stateOf(text)
+	for _, row := range replies {
+		if beginsWithAny(state, row.states) {
+			return row.class
+		}
+	}
+	if strings.Contains(text, "user_script") {
+		return refused // scripts check before they write, or roll back
+	}
+	return unfamiliar
+}
+
+func classOfFailure(f Failure) (class Class) {
+	switch f := f.(type) {
+	case interface{ known() Class }:
+		return f.known()
+	case multiError:
+		for _, part := range f.Parts() {
+			class |= Classify(part) & (Late | Permanent)
+		}
+	}
+	if f.MaybeExecuted() {
+		class |= Executed
+	} else {
+		class &^= Late
+	}
+	if f.Transient() { // only a minority can be set up wrongly
+		class = class&^Permanent | Transient
+	}
+	if f.Outage() {
+		class |= Outage
+	}
+	return class
+}
+
+// MaybeExecuted reports whether err is of the class [Executed].
+func MaybeExecuted(err error) bool { return Classify(err).Has(Executed) }
+
+// MaybeLate reports whether err is of the class [Late].
+func MaybeLate(err error) bool { return Classify(err).Has(Late) }
+
+// MaybeCollateral reports whether err is of the class [Collateral].
+func MaybeCollateral(err error) bool { return Classify(err).Has(Collateral) }
+
+// IsTransient reports whether err is of the class [Transient].
+func IsTransient(err error) bool { return Classify(err).Has(Transient) }
+
+// IsOutage reports whether err is of the class [Outage].
+func IsOutage(err error) bool { return Classify(err).Has(Outage) }
+
+// IsRejected reports whether the server or the client rejected the handshake,
+// for example because of a password or a certificate. Such an error is both
+// [Permanent] and an [Outage].
+func IsRejected(err error) bool { return Classify(err).Has(Permanent | Outage) }
+
+// IsTimeout reports whether err is a timeout in the sense of net.Error.
+func IsTimeout(err error) bool {
+	var timeout interface{ Timeout() bool }
+	return errors.As(err, &timeout) && timeout.Timeout()
+}
+
+func isDialError(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
+}
+
+// Common returns the part of err that any other request for the same key would
+// also get, such as a refused dial or OOM, or nil if there is none.
+func Common(err error) error {
+	if !Classify(err).Has(common) {
+		return nil
+	}
+	return Shareable(err)
+}
+
+// errUnanswered replaces an error that cannot be shown to other callers.
+var errUnanswered = errors.New("no reply to the last request")
+
+// Shareable returns the part of one caller's error that other callers may see:
+// what happened to the connection, without anything that a hook added.
+func Shareable(err error) error {
+	var t *timeout
+	var op *net.OpError
+	var reply redis.Error
+	var certificate *tls.CertificateVerificationError
+	switch {
+	case errors.As(err, &t) && t.shareable:
+		return t
+	case errors.As(err, &op):
+		return op
+	case errors.As(err, &certificate):
+		return certificate
+	case errors.As(err, &reply) && (Classify(err).Has(common) || !IsServerReply(reply)):
+		return reply
+	}
+	plain := []error{redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, io.ErrUnexpectedEOF}
+	if i := slices.IndexFunc(plain, func(target error) bool { return errors.Is(err, target) }); i >= 0 {
+		return plain[i]
+	}
+	return errUnanswered
+}
