@@ -123,7 +123,7 @@ func (lk *Locker) newAcquisition(ctx context.Context, op, name string, ttl time.
 	a.claim = lk.backend.Claim(protocol.Spec{Keys: keys, TTL: min(ttl, protocol.MaxLease), Metadata: opts.metadata, Limit: opts.limit})
 	a.Spec = a.claim.About()
 	if a.observed != nil {
-		a.observed.base.Shared = opts.shared
+		a.observed.base.Shared, a.observed.base.Purpose = opts.shared, opts.purpose
 	}
 	if err == nil {
 		err = checkTTL(ttl)

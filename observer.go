@@ -40,6 +40,8 @@ type Event struct {
 
 	// Shared reports that the lock is shared: see [WithShared] and [WithLimit].
 	Shared bool
+	// Purpose tells scheduled jobs and elections from other locks.
+	Purpose Purpose
 }
 
 // An EventKind identifies what an [Event] reports.

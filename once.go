@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redislock/redislock/internal/protocol"
@@ -58,7 +59,7 @@ func (lk *Locker) Once(ctx context.Context, name string, tick time.Time, ttl tim
 			return err
 		}
 		return lock.recordTick(ctx, due)
-	}, opts...)
+	}, append(slices.Clip(opts), withPurpose(PurposeTick))...)
 	return ran, err
 }
 

@@ -214,8 +214,9 @@ type acquireOptions struct {
 	metadata   string
 
 	// Set by the calling method.
-	runsFn bool // the call runs a function, so its errors match ErrNotRun
-	inSet  bool // the lock is one of a set, whose options apply once it is complete
+	purpose Purpose // reported to observers
+	runsFn  bool    // the call runs a function, so its errors match ErrNotRun
+	inSet   bool    // the lock is one of a set, whose options apply once it is complete
 }
 
 // with returns a copy of o with opts applied.
