@@ -19,7 +19,8 @@ const module = "github.com/redislock/redislock"
 
 // allowedImports lists each library package under internal/ with the others
 // that it may import. The root may import them all. None of them may import the
-// root, and neither they nor the root may import internal/test.
+// root, except standby, which serves leader and schedule. Neither they nor the
+// root may import internal/test.
 var allowedImports = map[string][]string{
 	"redlock":   {"backend", "cleanup", "lease", "protocol", "transport"},
 	"backend":   {"cleanup", "lease", "protocol", "transport"},
@@ -28,6 +29,7 @@ var allowedImports = map[string][]string{
 	"diagnose":  {"protocol", "transport"},
 	"protocol":  {"transport"},
 	"dispatch":  {"deadline"},
+	"access":    {"dispatch"},
 	"deadline":  nil,
 	"glob":      nil,
 	"lease":     nil,

@@ -1,0 +1,29 @@
+package redislock
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/redislock/redislock/internal/access"
+	"github.com/redislock/redislock/internal/protocol"
+)
+
+func init() {
+	access.ForTerm = withPurpose(PurposeTerm)
+	access.SettingsOf = func(locker any, name string, ttl time.Duration, opts any) access.Settings {
+		return locker.(*Locker).settings(name, ttl, opts.([]AcquireOption))
+	}
+}
+
+func (lk *Locker) settings(name string, ttl time.Duration, opts []AcquireOption) access.Settings {
+	o := lk.opts.withLock.with(opts)
+	keys, err := lk.keysFor(name)
+	s := access.Settings{Log: lk.log, Key: keys.Lock, Shared: o.shared, Wait: protocol.MaxLease}
+	if o.hasWait {
+		s.Wait = o.wait
+	}
+	if err = cmp.Or(err, checkTTL(ttl), o.check(lk.opts.quorum)); err != nil {
+		s.Invalid = &Error{Op: opAcquire, Key: keys.Lock, Err: notRunError{err}}
+	}
+	return s
+}
