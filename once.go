@@ -13,8 +13,9 @@ import (
 
 // Once calls fn under the named lock, like [Locker.WithLock], unless this tick
 // or a later one has been completed under that name. It lets replicas share a
-// scheduled job: each passes the time at which the run was due, such as
-// time.Now().Round(time.Hour). Ticks are compared in milliseconds.
+// scheduled job: each passes the time at which the run was due. Ticks are
+// compared in milliseconds. Package schedule derives them from a schedule, and
+// suits most uses.
 //
 // ran reports whether fn was called. The result is false, nil if the tick had
 // been completed, and true, nil if this call completed it. An error that kept
@@ -34,7 +35,8 @@ import (
 // and the tick may run again.
 //
 // The record is one key per name. It never expires or moves back, so a tick in
-// the future suppresses the job until then.
+// the future suppresses the job until then. A call that is skipped because of a
+// later tick that is ahead of the server's clock logs a warning.
 //
 // The zero time and years outside 1 to 9999 are errors. [WithShared] and
 // [WithLimit] fail with errors.ErrUnsupported. [WithMinHold] applies only if fn
@@ -84,7 +86,24 @@ func (l *Lock) tickPending(ctx context.Context, tick protocol.Tick) (bool, error
 	if err != nil {
 		return false, l.failed(opOnce, notRunError{fmt.Errorf("reading the last tick: %w", err)})
 	}
+	if last > tick {
+		l.warnOfFutureTick(ctx, time.UnixMilli(int64(last)))
+	}
 	return last < tick, nil
+}
+
+// warnOfFutureTick logs a warning if the recorded tick has yet to come. Any
+// host's clock may be the wrong one, so the server's clock decides.
+func (l *Lock) warnOfFutureTick(ctx context.Context, recorded time.Time) {
+	now := time.Now()
+	if l.granted != 0 { // the record was written before the grant
+		now = time.UnixMicro(l.granted)
+	}
+	if recorded.After(now) {
+		l.lk.log.Warn("redislock: a job is skipped until a tick in the future; delete its record to reset it",
+			"key", l.spec.Keys.Lock, "until", recorded.UTC(), "record", l.spec.Keys.TickRecord())
+		l.lk.log.Wait(ctx)
+	}
 }
 
 // recordTick records tick as completed. It keeps trying for a while after ctx
@@ -125,8 +144,11 @@ func (l *Lock) sendTick(ctx context.Context, a protocol.TickArgs) (protocol.Tick
 			return reply.Last, nil
 		case err == nil:
 			return 0, ErrNotHeld // the release finds out why, and reports it
-		case !transport.IsOutage(err), l.cause() != nil, time.Now().After(giveUp),
-			!transport.Sleep(ctx, min(backoff.Next(), max(l.term.Remaining()/4, time.Millisecond))):
+		case !transport.IsOutage(err), l.cause() != nil, time.Now().After(giveUp):
+			return 0, transport.WithContextError(ctx, err)
+		}
+		pause := min(backoff.Next(), max(l.term.Remaining()/4, time.Millisecond))
+		if !transport.Sleep(ctx, pause) {
 			return 0, transport.WithContextError(ctx, err)
 		}
 		a.Unbatched = transport.MaybeCollateral(err)

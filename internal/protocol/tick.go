@@ -14,6 +14,11 @@ type Tick int64
 // NoTick stands for a missing record, and precedes every tick.
 const NoTick Tick = math.MinInt64
 
+// TickRecord returns the key of the last completed tick.
+func (k *Keys) TickRecord() string {
+	return strings.TrimSuffix(k.All()[1].(string), fenceSuffix) + ":tick" + reserved
+}
+
 // TickArgs are the arguments of tick.lua.
 type TickArgs struct {
 	Spec      *Spec
@@ -25,13 +30,11 @@ type TickArgs struct {
 // Request returns the request that runs the script. It has no fallback for a
 // slot migration, because the token and the record must be read together.
 func (a *TickArgs) Request(cfg *Config, timeout time.Duration) transport.Request {
-	all := a.Spec.Keys.All()
-	record := strings.TrimSuffix(all[1].(string), fenceSuffix) + ":tick" + reserved
 	args := []any{a.Spec.Token.arg}
 	if a.Record {
 		args = append(args, int64(a.Tick))
 	}
-	r := cfg.Scripts["tick"].Request(timeout, []any{all[0], record}, args...)
+	r := cfg.Scripts["tick"].Request(timeout, []any{a.Spec.Keys.Lock, a.Spec.Keys.TickRecord()}, args...)
 	r.Urgent, r.Unbatched = true, a.Unbatched
 	if a.Record {
 		r.Acknowledged = func(reply string) (bool, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -47,6 +48,65 @@ func TestOnceSkipsCompletedTicks(t *testing.T) {
 		}
 		_, err := r.locker(redislock.WithPrefix("")).TryAcquire(t.Context(), tickKey, time.Minute)
 		require.ErrorIs(t, err, redislock.ErrInvalidName)
+	})
+}
+
+func TestOnceWarnsOfTickInFuture(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		server, record, tick time.Duration // relative to the caller's clock
+		warns                bool
+	}{
+		"another host is ahead":   {record: year, warns: true},
+		"the server is behind":    {server: -time.Hour, record: -time.Minute, tick: -2 * time.Minute, warns: true},
+		"the same tick":           {record: year, tick: year},
+		"a late call":             {record: -time.Second, tick: -time.Minute},
+		"the caller is behind":    {server: 2 * year, record: year},
+		"a tick that is just due": {tick: -time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				now, lk := time.Now(), r.locker(redislock.WithLogger(slog.New(r.Log)))
+				r.SetTime(now.Add(c.server))
+				requireTick(t, lk, now.Add(c.record).UnixMilli(), true)
+				requireTick(t, lk, now.Add(c.tick).UnixMilli(), false)
+				if !c.warns {
+					require.Empty(t, r.Logged(""))
+					return
+				}
+				require.Equal(t, 1, r.Log.Count(), "the warning must be written before Once returns")
+				require.Len(t, r.Logged(fmt.Sprint("reset it key=lock:a until=", now.Add(c.record).UTC(), " record=", tickKey)), 1)
+				r.Del(tickKey)
+				requireTick(t, lk, now.Add(c.tick).UnixMilli(), true)
+			})
+		})
+	}
+}
+
+func TestOnceWarnsOfTickInFutureOnQuorum(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		r := q.nodes[0]
+		lk := q.locker(redislock.WithLogger(slog.New(r.Log)))
+		requireTick(t, lk, time.Now().Add(time.Hour).UnixMilli(), true)
+		requireTick(t, lk, time.Now().UnixMilli(), false)
+		require.Len(t, r.Logged("tick in the future"), 1)
+		time.Sleep(time.Hour + time.Second)
+		requireTick(t, lk, 1, false)
+		require.Len(t, r.Logged("tick in the future"), 1)
+	})
+}
+
+func TestOnceReportsItsPurpose(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		var events []string
+		lk := r.locker(redislock.WithObserver(func(_ context.Context, e redislock.Event) {
+			events = append(events, fmt.Sprint(e.Kind, " ", e.Name, " ", e.Purpose))
+		}))
+		_, err := lk.Once(t.Context(), "a", time.Now(), time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
+			return lk.WithLock(ctx, "b", time.Minute, func(context.Context, *redislock.Lock) error { return nil })
+		})
+		require.NoError(t, err)
+		require.Equal(t, []string{"acquired a tick", "acquired b general", "released b general", "released a tick"}, events)
 	})
 }
 
