@@ -24,7 +24,8 @@
 //     compares the token and changes the key.
 //   - A holder's context ends before its lease can expire in Redis, even if
 //     Redis is unreachable.
-//   - The fencing tokens of a name only grow.
+//   - The fencing tokens of a name only grow, unless Redis loses its record of
+//     the last one while its clock is behind that record.
 //   - Calls on one Locker are served in order of arrival, and Lockers take
 //     turns. Overload and polling relax the order; see [Locker.Acquire].
 //
