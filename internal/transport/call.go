@@ -154,6 +154,9 @@ func (c *Call) InFlight() bool {
 	}
 }
 
+// Queued reports whether the call is still waiting for a round trip.
+func (c *Call) Queued() bool { return !c.Finished() && c.Request.progress.stage.Load() == stageQueued }
+
 // HasReply reports whether the outcome of the call is certain, so that the
 // request cannot be executed later.
 func (c *Call) HasReply() bool { return !c.InFlight() && !MaybeExecuted(c.Err) }

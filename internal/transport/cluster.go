@@ -29,8 +29,8 @@ type cluster struct {
 
 // A route identifies the requests that share a pipeline.
 type route struct {
-	addr         string // of the primary; empty if unknown
-	acknowledged bool   // see replicated
+	addr string // of the primary; empty if unknown
+	lane lane
 }
 
 func newCluster(client Client, topology Topology, replicas *replication, log Log) *cluster {
@@ -42,7 +42,7 @@ func newCluster(client Client, topology Topology, replicas *replication, log Log
 
 func (c *cluster) Start(ctx context.Context, r Request) *Call {
 	addr, _ := c.NodeFor(r.Key())
-	return c.pipelineFor(route{addr, c.replicas != nil && r.Acknowledged != nil}).Start(ctx, r)
+	return c.pipelineFor(route{addr, laneOf(&r, c.replicas)}).Start(ctx, r)
 }
 
 // Do always sends from another goroutine, so that a stallMonitor can unblock the
@@ -64,13 +64,8 @@ func (c *cluster) pipelineFor(r route) *pipeline {
 	defer c.mu.Unlock()
 	p := c.pipelines[r]
 	if p == nil {
-		p = &pipeline{
-			sender:    sender{client: c.client, log: c.log, mayRedirect: true, cluster: c, addr: r.addr},
-			coalescer: &c.coalescer,
-		}
-		if r.acknowledged {
-			p.replicas = c.replicas
-		}
+		s := sender{client: c.client, log: c.log, mayRedirect: true, cluster: c, addr: r.addr}
+		p = r.lane.newPipeline(s, c.replicas, &c.coalescer)
 		c.pipelines[r] = p
 	}
 	return p

@@ -65,6 +65,16 @@ func batchContext(batch []*Call) (context.Context, context.CancelFunc) {
 	return withSocketDeadline(ctx, timeout), cancel
 }
 
+// backgroundContext is batchContext for calls that have no deadline.
+func backgroundContext(batch []*Call) (context.Context, context.CancelFunc) {
+	ctx := context.Background()
+	if len(batch) == 1 {
+		ctx = batch[0].ctx
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	return withSocketDeadline(ctx, 0), cancel
+}
+
 // Limited returns a context that ends with ctx or after limit+grace. In the
 // latter case requests fail with a timeout rather than a context error, because
 // the caller's context is still live. Its Deadline is that of ctx.

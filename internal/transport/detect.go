@@ -29,8 +29,9 @@ var (
 
 // A Deployment describes what is behind a client.
 type Deployment struct {
-	Cluster Topology // nil unless the client is known to use a cluster
-	Single  bool     // the client is known to use one server
+	Cluster Topology       // nil unless the client is known to use a cluster
+	Single  bool           // the client is known to use one server
+	Options *redis.Options // of the *redis.Client, if it is reachable
 }
 
 // Detect classifies client by its methods, so that a wrapper counts as the
@@ -66,6 +67,9 @@ func detect(v reflect.Value, depth int) (d Deployment, err error) {
 		return d, errRing
 	case v.Type() == reflect.TypeFor[*redis.Client]():
 		d.Single = true
+		if v.CanInterface() && !v.IsNil() {
+			d.Options = v.Interface().(*redis.Client).Options()
+		}
 		return d, nil
 	}
 	if v.Kind() == reflect.Pointer {

@@ -86,12 +86,5 @@ func NewEngine(client Client, config Config) Engine {
 	if config.Cluster != nil {
 		return newCluster(client, config.Cluster, replicas, config.Log)
 	}
-	shared := new(coalescer)
-	s := sender{client: client, log: config.Log, mayRedirect: !config.Single}
-	plain := &pipeline{sender: s, coalescer: shared}
-	if replicas == nil {
-		return plain
-	}
-	s.replicas = replicas
-	return &replicated{pipeline: plain, acknowledged: &pipeline{sender: s, coalescer: shared}}
+	return newServer(client, config, replicas)
 }

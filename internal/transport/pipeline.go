@@ -8,28 +8,7 @@ import (
 	"time"
 )
 
-const (
-	// Trips is the number of round trips that a pipeline keeps in flight before
-	// it queues requests. One would not keep both ends busy, and more would
-	// make the batches smaller.
-	Trips = 2
-	// BurstSize is the queue length that starts an extra round trip, up to a
-	// total of BurstTrips. Redis replies only after it has executed a whole
-	// batch, so with a few large batches the server and the callers would take
-	// turns idling. Batches that wait for replicas hold their connections too
-	// long to burst.
-	BurstSize  = 16
-	BurstTrips = 6
-	// BatchSize limits the requests in a batch, and batchArgs their arguments,
-	// because Redis serves no other client while it executes one.
-	BatchSize = 64
-	batchArgs = 4096
-	// Overdue is the age at which a round trip stops counting towards Trips.
-	// Its connection may be stuck while others work.
-	Overdue = 25 * time.Millisecond
-)
-
-// A pipeline is the Engine for one server. It works like a group commit: a
+// A pipeline batches the calls of one lane. It works like a group commit: a
 // request is sent at once if few round trips are in flight, and otherwise joins
 // the next batch. Many callers thus share a few connections and system calls,
 // and a lone caller never waits.
@@ -41,13 +20,17 @@ const (
 // shared with the rest of the program, and one stuck batch blocks all callers.
 type pipeline struct {
 	sender
+	limits
 	coalescer *coalescer
 
 	mu       sync.Mutex
-	trips    []trip // in flight, oldest first; overdue ones are dropped
+	trips    []trip // in flight, oldest first
 	lastID   int
 	queue    queue
-	timerSet bool // flushOverdue is scheduled
+	timerSet bool // flushLater is scheduled
+
+	pause     time.Duration // after the last failed batch in the background
+	notBefore time.Time     // the end of that pause
 }
 
 // A trip is a round trip in flight.
@@ -55,21 +38,6 @@ type trip struct {
 	id      int
 	started time.Time
 }
-
-func (p *pipeline) NodeFor(string) (addr string, on Subscriber) { return "", p.client }
-
-// RefreshTopology does nothing: a failover client follows its primary unaided.
-func (p *pipeline) RefreshTopology(string) {}
-
-func (p *pipeline) Shortage(string) string { return shortageOf(p.client) }
-
-func (p *pipeline) Primaries(context.Context) ([]Processor, error) {
-	return []Processor{p.client}, nil
-}
-
-func (p *pipeline) RoundTrip(_ string, calls []*Call) { p.send(calls) }
-
-func (p *pipeline) Coalesce(n int) { p.coalescer.expect(n) }
 
 // InFlight returns the number of round trips in flight and of queued requests.
 func (p *pipeline) InFlight() (trips, queued int) {
@@ -128,21 +96,25 @@ func (p *pipeline) startAll(calls []*Call) {
 
 // hasRoom reports whether another round trip may begin. p.mu must be held.
 func (p *pipeline) hasRoom(now time.Time) bool {
-	if len(p.trips) >= Trips {
-		p.trips = slices.DeleteFunc(p.trips, func(t trip) bool { return now.Sub(t.started) >= p.overdue() })
-	}
-	return len(p.trips) < Trips || p.replicas == nil && len(p.trips) < BurstTrips && p.queue.len() >= BurstSize
+	active := len(p.youngerThan(p.overdue, now))
+	return (active < Trips || active < p.burstTrips && p.queue.len() >= BurstSize) &&
+		len(p.youngerThan(forgetAfter, now)) < p.maxTrips && !now.Before(p.notBefore)
 }
 
-func (p *pipeline) overdue() time.Duration {
-	if p.replicas != nil {
-		return Overdue + p.replicas.maxWait()
+// youngerThan returns the newest round trips. p.mu must be held.
+func (p *pipeline) youngerThan(age time.Duration, now time.Time) []trip {
+	i := len(p.trips)
+	for i > 0 && now.Sub(p.trips[i-1].started) < age {
+		i--
 	}
-	return Overdue
+	return p.trips[i:]
 }
 
 // begin records a new round trip. p.mu must be held.
 func (p *pipeline) begin(now time.Time) (id int) {
+	if n := len(p.trips); n > 0 && now.Before(p.trips[n-1].started) {
+		now = p.trips[n-1].started // the caller read the clock before locking
+	}
 	p.lastID++
 	p.trips = append(p.trips, trip{p.lastID, now})
 	return p.lastID
@@ -165,10 +137,27 @@ func (p *pipeline) run(id int, batch []*Call) {
 	}()
 	for batch != nil {
 		p.send(batch)
+		if p.background {
+			p.backOff(batch)
+		}
 		if len(batch) > 1 {
 			runtime.Gosched() // let the callers queue their next requests
 		}
 		id, batch = p.next(id)
+	}
+}
+
+// backOff lengthens the pause between batches if every call that was sent has
+// failed, so that a backlog does not hammer a server that is down.
+func (p *pipeline) backOff(batch []*Call) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case slices.ContainsFunc(batch, func(c *Call) bool { return c != nil && c.Err == nil }):
+		p.pause, p.notBefore = 0, time.Time{}
+	case batch[0] != nil: // send moves the calls that it did not drop to the front
+		p.pause = min(max(2*p.pause, minPause), maxPause)
+		p.notBefore = time.Now().Add(p.pause)
 	}
 }
 
@@ -184,22 +173,26 @@ func (p *pipeline) next(ended int) (id int, batch []*Call) {
 	if !p.hasRoom(now) {
 		return 0, nil
 	}
-	return p.begin(now), p.queue.popBatch()
+	return p.begin(now), p.queue.popBatch(p.batchSize, p.batchWeight)
 }
 
 // flush starts as many batches as there is room for. If requests remain, it
-// runs again when the oldest round trip is overdue. p.mu must be held.
+// runs again when there may be more room. p.mu must be held.
 func (p *pipeline) flush(now time.Time) {
 	for p.queue.len() > 0 && p.hasRoom(now) {
-		go p.run(p.begin(now), p.queue.popBatch())
+		go p.run(p.begin(now), p.queue.popBatch(p.batchSize, p.batchWeight))
 	}
 	if p.queue.len() > 0 && !p.timerSet {
 		p.timerSet = true
-		time.AfterFunc(p.overdue()-now.Sub(p.trips[0].started), p.flushOverdue)
+		delay := minPause
+		if active := p.youngerThan(p.overdue, now); len(active) >= Trips {
+			delay = p.overdue - now.Sub(active[0].started)
+		}
+		time.AfterFunc(delay, p.flushLater)
 	}
 }
 
-func (p *pipeline) flushOverdue() {
+func (p *pipeline) flushLater() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timerSet = false

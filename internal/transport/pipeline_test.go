@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -112,11 +113,10 @@ func TestAbandonedRequestStopsWaitingForConnection(t *testing.T) {
 			client := redis.NewClient(&redis.Options{Addr: "127.0.0.1:6379"})
 			defer client.Close()
 			client.AddHook(&exhaustedPool{after: after})
-			p := newPipeline(client)
 			wake := make(chan struct{})
 			time.AfterFunc(time.Second, func() { close(wake) })
 			r := NewScript("").Request(time.Hour, []any{"key"})
-			call, _, err := NewConn(p).SendUnless(t.Context(), r, wake, func() bool { return true })
+			call, _, err := NewConn(newEngine(client)).SendUnless(t.Context(), r, wake, func() bool { return true })
 			require.Equal(t, ErrAbandoned, err)
 			<-call.Done()
 			require.Equal(t, max(time.Second, after), time.Since(call.Sent))
@@ -124,7 +124,9 @@ func TestAbandonedRequestStopsWaitingForConnection(t *testing.T) {
 	}
 }
 
-func newPipeline(client Client) *pipeline { return NewEngine(client, Config{Single: true}).(*pipeline) }
+func newEngine(client Client) Engine { return NewEngine(client, Config{Single: true}) }
+
+func newPipeline(client Client) *pipeline { return newEngine(client).(*server).pipelines[laneNormal] }
 
 func TestUrgentRequestOvertakesQueue(t *testing.T) {
 	withServer(t, func(t *testing.T, s *fakeServer, conn Conn) {
@@ -141,13 +143,63 @@ func TestUrgentRequestOvertakesQueue(t *testing.T) {
 }
 
 func TestBatchesAreLimitedByArguments(t *testing.T) {
+	const batchArgs = 4096
 	var q queue
 	for _, keys := range []int{1, 1, 2 * batchArgs, batchArgs / 3, batchArgs / 3, batchArgs / 3, 1} {
 		q.push(NewCall(t.Context(), NewScript("").Request(time.Second, make([]any, keys))))
 	}
 	var sizes []int
 	for q.len() > 0 {
-		sizes = append(sizes, len(q.popBatch()))
+		sizes = append(sizes, len(q.popBatch(BatchSize, batchArgs)))
 	}
 	require.Equal(t, []int{2, 1, 2, 2}, sizes)
+}
+
+func startInBackground(ctx context.Context, conn Conn, n int) (calls []*Call) {
+	r := testRequest()
+	r.Background = true
+	for range n {
+		calls = append(calls, conn.Start(ctx, r))
+	}
+	return calls
+}
+
+func TestBackgroundRequestsDelayNoOthers(t *testing.T) {
+	withServer(t, func(t *testing.T, s *fakeServer, conn Conn) {
+		start := time.Now()
+		calls := startInBackground(t.Context(), conn, 10_000)
+		require.True(t, calls[len(calls)-1].Queued())
+		requireReplies(t, startMany(t.Context(), conn, 1))
+		require.Equal(t, handshake+rtt, time.Since(start))
+		requireReplies(t, calls)
+		require.LessOrEqual(t, time.Since(start), handshake+6*rtt)
+		require.EqualValues(t, 1+Trips, s.dialed.Load())
+	})
+}
+
+func TestBackgroundRequestsSpareASilentServer(t *testing.T) {
+	withServer(t, func(t *testing.T, s *fakeServer, conn Conn) {
+		s.silent.Store(true)
+		calls := startInBackground(t.Context(), conn, 20_000)
+		time.Sleep(connectTimeout)
+		require.EqualValues(t, 4, s.dialed.Load())
+		s.silent.Store(false)
+		requireReplies(t, calls[5000:])
+	})
+}
+
+func TestBackgroundRequestsPauseAfterFailures(t *testing.T) {
+	withServer(t, func(t *testing.T, s *fakeServer, conn Conn) {
+		s.readOnly.Store(math.MaxInt32)
+		failures := 0
+		for start := time.Now(); time.Since(start) < 10*time.Second; failures++ {
+			<-startInBackground(t.Context(), conn, 1)[0].Done()
+		}
+		require.Less(t, failures, 20)
+		s.readOnly.Store(0)
+		requireReplies(t, startInBackground(t.Context(), conn, 1))
+		start := time.Now()
+		requireReplies(t, startInBackground(t.Context(), conn, 1))
+		require.Equal(t, rtt, time.Since(start), "a success should end the pause")
+	})
 }

@@ -15,17 +15,17 @@ func (q *queue) push(c *Call) {
 }
 
 // popBatch removes the calls for one round trip. It always takes the first
-// call, however many arguments it has.
-func (q *queue) popBatch() []*Call {
-	batch := make([]*Call, 0, min(q.len(), BatchSize))
-	for args := 0; len(batch) < cap(batch); {
+// call, whatever its weight.
+func (q *queue) popBatch(maxCalls, maxWeight int) []*Call {
+	batch := make([]*Call, 0, min(q.len(), maxCalls))
+	for weight := 0; len(batch) < cap(batch); {
 		list := &q.urgent
 		if len(*list) == 0 {
 			list = &q.normal
 		}
 		c := (*list)[0]
-		args += c.Request.numArgs()
-		if len(batch) > 0 && (args > batchArgs || c.Request.Unbatched || batch[0].Request.Unbatched) {
+		weight += c.Request.weight()
+		if len(batch) > 0 && (weight > maxWeight || c.Request.Unbatched || batch[0].Request.Unbatched) {
 			break
 		}
 		batch = append(batch, c)

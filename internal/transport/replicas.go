@@ -11,26 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// replicated is the Engine for one server whose replicas must acknowledge some
-// requests. Those get their own pipeline, because WAIT blocks its connection.
-type replicated struct {
-	*pipeline
-	acknowledged *pipeline
-}
-
-func (e *replicated) Start(ctx context.Context, r Request) *Call {
-	return e.pipelineFor(r).Start(ctx, r)
-}
-
-func (e *replicated) Do(ctx context.Context, r Request) *Call { return e.pipelineFor(r).Do(ctx, r) }
-
-func (e *replicated) pipelineFor(r Request) *pipeline {
-	if r.Acknowledged != nil {
-		return e.acknowledged
-	}
-	return e.pipeline
-}
-
 // replication waits for replicas to acknowledge the writes of a batch.
 //
 // WAIT covers the earlier writes of its own connection, so one WAIT follows the

@@ -21,12 +21,15 @@ type Request struct {
 	// replicas must acknowledge. On a cluster such a request then runs a second
 	// time, so it must be idempotent and must write again when repeated.
 	Acknowledged func(reply string) (bool, error)
-	// Fallback, if set, selects fewer keys for another attempt, or returns nil.
+	// Fallback, if set, selects fewer keys to resend with, or returns nil.
 	// During a slot migration a script gets TRYAGAIN unless all of its keys exist
 	// on one node.
 	Fallback  func(keys []any) []any
 	Unbatched bool // use a round trip of its own
 	Urgent    bool // overtake queued requests that are not urgent
+	// Background marks a request that nobody waits for. Such requests go in a few
+	// large batches of their own, and pause while the server is failing.
+	Background bool
 
 	progress *progress // set by NewCall
 }
@@ -57,6 +60,18 @@ const firstKey = 3
 
 // numArgs returns the length of the command, including its name.
 func (r *Request) numArgs() int { return firstKey + len(r.keys) + len(r.args) }
+
+// weight estimates the work of sending r, in arguments. A long argument, such as
+// metadata, counts as many.
+func (r *Request) weight() int {
+	weight := r.numArgs()
+	for _, arg := range r.args {
+		if text, ok := arg.(string); ok {
+			weight += len(text) / 256
+		}
+	}
+	return weight
+}
 
 // encode fills args, of length numArgs, with an EVALSHA or EVAL command.
 func (r *Request) encode(args []any, withSource bool) {

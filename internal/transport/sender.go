@@ -13,6 +13,7 @@ type sender struct {
 	client      Client
 	log         Log
 	mayRedirect bool         // the client may resend a command to another server
+	background  bool         // see Request.Background
 	replicas    *replication // nil unless batches wait for replicas
 
 	cluster *cluster // nil outside a cluster
@@ -75,7 +76,11 @@ func (s *sender) exchange(batch []*Call) {
 
 // roundTrip sends batch once and returns one settled command for each call.
 func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
-	ctx, cancel := batchContext(batch)
+	contextFor := batchContext
+	if s.background {
+		contextFor = backgroundContext
+	}
+	ctx, cancel := contextFor(batch)
 	defer cancel()
 	cmds := s.commands(batch, withSource)
 	switch {

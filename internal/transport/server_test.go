@@ -38,7 +38,7 @@ func withServer(t *testing.T, f func(*testing.T, *fakeServer, Conn)) {
 		})
 		defer client.Close()
 		defer time.Sleep(time.Minute) // let abandoned round trips end
-		f(t, s, NewConn(newPipeline(client)))
+		f(t, s, NewConn(newEngine(client)))
 	})
 }
 

@@ -1,0 +1,48 @@
+package transport
+
+import "context"
+
+// A server is the Engine for one server.
+type server struct {
+	client    Client
+	replicas  *replication // nil unless requests wait for replicas
+	coalescer coalescer
+	pipelines [numLanes]*pipeline
+}
+
+func newServer(client Client, config Config, replicas *replication) *server {
+	e := &server{client: client, replicas: replicas}
+	s := sender{client: client, log: config.Log, mayRedirect: !config.Single}
+	for l := range numLanes {
+		if l != laneAcknowledged || replicas != nil {
+			e.pipelines[l] = l.newPipeline(s, replicas, &e.coalescer)
+		}
+	}
+	return e
+}
+
+func (e *server) Start(ctx context.Context, r Request) *Call {
+	return e.pipelines[laneOf(&r, e.replicas)].Start(ctx, r)
+}
+
+func (e *server) Do(ctx context.Context, r Request) *Call {
+	return e.pipelines[laneOf(&r, e.replicas)].Do(ctx, r)
+}
+
+func (e *server) Coalesce(n int) { e.coalescer.expect(n) }
+
+func (e *server) NodeFor(string) (addr string, on Subscriber) { return "", e.client }
+
+// RefreshTopology does nothing: a failover client follows its primary unaided.
+func (e *server) RefreshTopology(string) {}
+
+func (e *server) Shortage(string) string { return shortageOf(e.client) }
+
+func (e *server) Primaries(context.Context) ([]Processor, error) {
+	return []Processor{e.client}, nil
+}
+
+func (e *server) RoundTrip(_ string, calls []*Call) { e.pipelines[laneNormal].send(calls) }
+
+// InFlight returns the round trips and queued requests of the normal lane.
+func (e *server) InFlight() (trips, queued int) { return e.pipelines[laneNormal].InFlight() }
