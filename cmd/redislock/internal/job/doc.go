@@ -2,10 +2,11 @@
 //
 // These processes cooperate:
 //
-//	supervisor    the caller; holds the lock and reports each renewal
-//	├─ guard      ends the job before the lease ends
-//	│  └─ starter becomes the command once the lock is held
-//	└─ witness    only on a terminal; detects signals sent to the whole group
+//	supervisor      the caller; holds the lock and reports each renewal
+//	├─ guard        ends the job before the lease ends
+//	│  ├─ starter   becomes the command once the lock is held
+//	│  └─ bystander without a terminal; detects signals sent to every process
+//	└─ witness      on a terminal; detects signals sent to the whole group
 //
 // The job is the command and those of its descendants that do not call setsid.
 //

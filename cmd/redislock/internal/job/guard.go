@@ -18,6 +18,8 @@ type request struct {
 	Lease     *deadlines
 	Forward   *Signal
 	Terminate bool
+
+	jobHasSignal bool // with Forward: the guard found that every process got it
 }
 
 const (
@@ -37,14 +39,15 @@ const (
 type guard struct {
 	supervisor *conn
 	requests   chan request
+	bystander  *bystander // nil on a terminal or without a shell
 	spec       *Spec
 	tree       tree
 	lease      deadlines
 
-	status      unix.WaitStatus // of the command
-	exitedAt    instant         // when the command exited, or never
-	termAt      instant         // when the grace period began, or never
-	interrupted bool            // a terminating signal was forwarded
+	status   unix.WaitStatus // of the command
+	exitedAt instant         // when the command exited, or never
+	termAt   instant         // when the grace period began, or never
+	signaled scope           // who has had a terminating signal
 }
 
 func runGuard(supervisor *conn) {
@@ -57,6 +60,13 @@ func runGuard(supervisor *conn) {
 	if err != nil {
 		supervisor.ready(err)
 		return
+	}
+	if !hasTerminal() {
+		g.bystander = startBystander()
+	}
+	if g.bystander != nil {
+		g.tree.exclude = []int{g.bystander.pid}
+		defer g.bystander.stop()
 	}
 	// Leave the session now that the starter has inherited it. A new process
 	// group is not enough: the kernel would treat the guard as a job-control
@@ -76,7 +86,14 @@ func (g *guard) readRequests() {
 			g.requests <- request{Terminate: true}
 			return
 		}
-		g.requests <- r
+		if r.Forward == nil || g.bystander == nil {
+			g.requests <- r
+			continue
+		}
+		go func() { // renewals must not wait for the answer
+			r.jobHasSignal = g.bystander.alsoGot(r.Forward.Number)
+			g.requests <- r
+		}()
 	}
 }
 
@@ -164,8 +181,8 @@ func (g *guard) supervise() {
 			continue
 		case t < g.exitedAt.add(settleTime):
 			wake = g.lease.Term
-		case g.interrupted:
-			g.terminate(otherGroups) // the command's group has had its signal
+		case g.signaled != 0:
+			g.terminate(everyGroup &^ g.signaled)
 			continue
 		case g.status.Signaled():
 			g.terminate(everyGroup)
@@ -191,6 +208,10 @@ func (g *guard) handle(r request) {
 	switch {
 	case r.Lease != nil:
 		g.lease = *r.Lease
+	case r.jobHasSignal:
+		if r.Forward.Terminates() {
+			g.signaled = everyGroup
+		}
 	case r.Forward != nil:
 		g.forward(*r.Forward)
 	case r.Terminate && g.termAt == never:
@@ -201,7 +222,9 @@ func (g *guard) handle(r request) {
 // forward passes a signal on. A terminating one goes to the command's whole
 // group, because a shell that dies leaves its children running.
 func (g *guard) forward(s Signal) {
-	g.interrupted = g.interrupted || s.Terminates()
+	if s.Terminates() {
+		g.signaled |= sameGroup
+	}
 	switch {
 	case s.Broadcast && g.tree.commandGroup() == g.tree.callerGroup:
 		// The command already has it.

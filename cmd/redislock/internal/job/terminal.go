@@ -20,6 +20,14 @@ func openTerminal() terminal {
 	return terminal(fd)
 }
 
+func hasTerminal() bool {
+	t := openTerminal()
+	if t != noTerminal {
+		_ = unix.Close(int(t))
+	}
+	return t != noTerminal
+}
+
 // foreground returns the foreground process group, or -1.
 func (t terminal) foreground() int {
 	group, err := unix.IoctlGetInt(int(t), unix.TIOCGPGRP)
