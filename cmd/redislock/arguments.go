@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// arguments are the words of a command line that are not flags.
+// arguments are the words of a command line, without the values of flags.
 type arguments struct {
+	flags      []string // with their dashes, and bundles taken apart
 	positional []string // before --
 	dashes     bool     // there was a --
 	command    []string // after --
@@ -15,6 +16,11 @@ type arguments struct {
 
 // all returns the arguments of a subcommand for which -- only ends the flags.
 func (a arguments) all() []string { return slices.Concat(a.positional, a.command) }
+
+// has reports whether the flag was given under this name.
+func (a arguments) has(name string) bool {
+	return slices.Contains(a.flags, "-"+name) || slices.Contains(a.flags, "--"+name)
+}
 
 // parseArguments parses a line in which flags may appear anywhere before --.
 // On error it returns the arguments that precede the bad flag.
@@ -31,6 +37,10 @@ func parseArguments(flags *flag.FlagSet, line []string) (a arguments, err error)
 			continue
 		}
 		words := splitShortFlags(flags, word)
+		for _, w := range words {
+			name, _, _ := strings.Cut(w, "=")
+			a.flags = append(a.flags, name)
+		}
 		if takesValue(flags.Lookup(strings.TrimLeft(words[len(words)-1], "-"))) && len(line) > 0 {
 			words, line = append(words, line[0]), line[1:]
 		}

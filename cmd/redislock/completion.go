@@ -80,6 +80,9 @@ func candidates(line string) (found []string) {
 	words, _ := splitWords(line)
 	last := len(words) - 1
 	for _, word := range nextWords(words[min(1, last):last], strings.HasPrefix(words[last], "-")) {
+		if strings.HasPrefix(words[last], "--") && len(word) > len("-x") {
+			word = "-" + word // a long flag may have two dashes
+		}
 		if strings.HasPrefix(word, words[last]) {
 			found = append(found, word)
 		}

@@ -18,6 +18,8 @@ func TestCompletion(t *testing.T) {
 		"redislock -cl":                    "-cluster",
 		"redislock -cluster re":            "revoke",
 		"redislock run -m":                 "-metadata -min-hold",
+		"redislock run --non":              "--nonblock --nonblocking",
+		"redislock run --timeout ":         "",
 		"redislock run -metadata ":         "",
 		"redislock run a -- ./":            "",
 		"redislock help ver":               "version",

@@ -28,9 +28,15 @@ command exits. It renews the lease in the background.
 
 A duration is a number of seconds, or has units: 0.5, 500ms, 1h30m, 1d.
 
+flock's flags -n, -w, -s, -x, -e, -E and -c work too, as do their long forms and
+bundles such as -en. Unlike flock, run needs -- before the command, and takes
+every word before it as a name.
+
+  redislock run --nonblock -E 0 import -- ./import.sh
+
 The command's environment has LOCK_NAME, LOCK_FENCE and LOCK_TOKEN, with one
 line for each name in the order given. Keep the token secret: it is enough to
-release the lock. Signals are forwarded to the command.
+release the lock. Signals are forwarded to the command, unless it got them too.
 
 If the lock is lost or its lease is about to end, the command and its
 descendants get SIGTERM, and then SIGKILL after the grace period or before the

@@ -67,12 +67,12 @@ func (r *runner) checkNesting(ctx context.Context) error {
 			if !r.stillHolds(owner, info) {
 				continue
 			}
-			status := statusUsage
+			err = fmt.Errorf(
+				"%q is held by an enclosing redislock run, so waiting for it would deadlock: locks are not reentrant", name)
 			if r.try || r.wait.set && r.wait.d == 0 {
-				status = r.takenStatus // without waiting there is no deadlock
+				return r.takenError(err) // without waiting there is no deadlock
 			}
-			return withStatus(status, fmt.Errorf(
-				"%q is held by an enclosing redislock run, so waiting for it would deadlock: locks are not reentrant", name))
+			return withStatus(statusUsage, err)
 		}
 	}
 	return nil

@@ -71,27 +71,7 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 		o.shared = true
 		return nil
 	})
-
-	// The flags of flock(1).
-	flags.BoolVar(&o.try, "n", false, "same as -try")
-	flags.Var(&o.wait, "w", "same as -wait `SECONDS`")
-	flags.BoolFunc("s", "same as -shared", o.setShared)
-	flags.BoolFunc("x", "take exclusive locks (the default); overrides an earlier -shared or -limit", func(text string) error {
-		exclusive, err := strconv.ParseBool(text)
-		if exclusive {
-			o.shared, o.limit = false, 0
-		}
-		return err
-	})
-	flags.StringVar(&o.shellLine, "c", "", "run `LINE` with $SHELL -c instead of a command after --; takes one name")
-	flags.Func("E", "exit with `STATUS` instead of 75 if a name is taken", func(text string) error {
-		status, err := strconv.ParseUint(text, 10, 8)
-		if err != nil {
-			return errors.New("a status is a number from 0 to 255")
-		}
-		o.takenStatus = int(status)
-		return nil
-	})
+	o.flockFlags(flags)
 }
 
 // setShared parses -shared. Turning it off also drops an earlier -limit.

@@ -48,6 +48,7 @@ func run(o *options, args arguments) error {
 	r.metadata = cmp.Or(r.metadata, defaultMetadata(r.command))
 	// A notice written to a closed pipe must not end this process.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
+	warnOfCommandAmongNames(args)
 	if r.supervisor, err = job.NewSupervisor(); err != nil {
 		return withStatus(statusNotExecutable, err)
 	}
@@ -65,7 +66,7 @@ func (o *options) commandLine(args arguments) ([]string, error) {
 	case !args.dashes && len(names) > 1:
 		// This includes -c: "run job grep -c word" must not execute "word".
 		return nil, missingDashes(args)
-	case o.try && o.wait.set:
+	case o.try && o.wait.set && args.has("try"):
 		return nil, usageErrorf("run: -try and -wait exclude each other")
 	case o.shared && o.minHold.d > 0:
 		return nil, usageErrorf("run: -min-hold needs an exclusive lock, not -shared or -limit")
@@ -76,7 +77,7 @@ func (o *options) commandLine(args arguments) ([]string, error) {
 	case len(args.command) == 0:
 		return nil, usageErrorf("run: the command is missing, as in: redislock run %s -- ./deploy.sh", redact(names[0]))
 	}
-	return args.command, nil
+	return args.command, o.checkFlockNames(args)
 }
 
 func missingDashes(args arguments) error {
@@ -150,7 +151,10 @@ func (r *runner) run() (err error) {
 
 func (r *runner) acquireOptions() []redislock.AcquireOption {
 	opts := []redislock.AcquireOption{redislock.WithMetadata(r.metadata), redislock.WithMinHold(r.minHold.d)}
-	if r.try || r.wait.set {
+	switch {
+	case r.try:
+		opts = append(opts, redislock.WithWait(0))
+	case r.wait.set:
 		opts = append(opts, redislock.WithWait(r.wait.d))
 	}
 	switch {
@@ -287,7 +291,16 @@ func (r *runner) acquireError(err error) error {
 	if holder := r.blocker(); holder != "" {
 		err = errors.New(holder)
 	}
-	return withStatus(r.takenStatus, err)
+	return r.takenError(err)
+}
+
+// takenError returns the result of a run that found a name taken. With -E 0
+// that is routine, and a message would make cron send mail.
+func (r *runner) takenError(reason error) error {
+	if r.takenStatus == statusOK {
+		reason = nil
+	}
+	return withStatus(r.takenStatus, reason)
 }
 
 // announceWait tells a user at a terminal what run is waiting for.

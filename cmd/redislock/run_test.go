@@ -281,22 +281,6 @@ func TestErrorMessages(t *testing.T) {
 	}
 }
 
-func TestFlockFlags(t *testing.T) {
-	t.Parallel()
-	requirePrograms(t, "flock")
-	for _, tool := range []string{"flock", "redislock run"} {
-		url, dir := startMiniredis(t), t.TempDir()
-		holder := startShell(t, url, dir, tool+" -s a -c 'echo ready; read line'")
-		holder.waitFor(&holder.out, "ready")
-		for flags, want := range map[string]int{
-			"-n -E 9 a": 9, "-xn -E0 a": 0, "-w 1.5 -E 9 a": 9, "-s -x -w0 -E 9 a": 9, "-sn a": 7, "-x free": 7,
-		} {
-			p := startShell(t, url, dir, tool+" "+flags+" -c 'true && exit 7'")
-			require.Equal(t, want, p.wait(), "%s %s: %s", tool, flags, &p.err)
-		}
-	}
-}
-
 func TestSharedAndLimit(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
@@ -322,6 +306,7 @@ func TestNestedRun(t *testing.T) {
 		"-s a -- redislock run a":                      64,
 		"-limit 1 a -- redislock run -limit 1 a":       64,
 		"a -- redislock run -try a":                    75,
+		"a -- redislock run -n -E 0 a":                 0,
 		"a -- redislock run b":                         0,
 		"a -- redislock -prefix other: run a":          0,
 		"a -- redislock -redis " + other + " run a":    0,
