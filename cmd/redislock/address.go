@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -17,7 +18,10 @@ const defaultURL = "redis://localhost:6379"
 //
 // In a malformed address any part may be a password, so errors never quote the
 // input. They do not wrap the errors of net/url and go-redis, which quote it.
-type address struct{ url *url.URL }
+type address struct {
+	url  *url.URL
+	bare bool // given as host:port, without a scheme
+}
 
 // String returns the host and port, or the path of the socket.
 func (a address) String() string {
@@ -35,6 +39,31 @@ func (a address) network() string {
 }
 
 func (a address) usesTLS() bool { return a.url.Scheme == "rediss" }
+
+// database returns the number of the database, or "" if none is given.
+func (a address) database() string {
+	return cmp.Or(canonicalNumber(a.url.Query().Get("db")), pathDatabase(a.url))
+}
+
+func pathDatabase(u *url.URL) string {
+	if u.Scheme == "unix" {
+		return ""
+	}
+	return canonicalNumber(strings.Trim(u.Path, "/"))
+}
+
+// canonicalNumber drops a plus sign and leading zeros from a number.
+func canonicalNumber(text string) string {
+	if n, err := strconv.Atoi(text); err == nil {
+		return strconv.Itoa(n)
+	}
+	return text
+}
+
+func (a address) skipsVerification() bool {
+	skip, _ := strconv.ParseBool(a.url.Query().Get("skip_verify"))
+	return skip
+}
 
 // parseAddresses parses the -redis flags, or else the value of REDIS_URL, or
 // else the default. A bare host:port gets bareScheme.
@@ -88,7 +117,7 @@ var (
 // whatever it does not find in a URL.
 func parseAddress(text, bareScheme string) (address, error) {
 	if host, port, err := net.SplitHostPort(text); err == nil && validHost(host) && validPort(port) {
-		return address{&url.URL{Scheme: bareScheme, Host: net.JoinHostPort(host, port)}}, nil
+		return address{url: &url.URL{Scheme: bareScheme, Host: net.JoinHostPort(host, port)}, bare: true}, nil
 	}
 	scheme, rest, found := strings.Cut(text, ":/")
 	if scheme = schemes[strings.ToLower(scheme)]; scheme == "" || !found {
@@ -106,7 +135,7 @@ func parseAddress(text, bareScheme string) (address, error) {
 	if u.Hostname() == "" && u.Port() != "" { // a port alone names a local server
 		u.Host = net.JoinHostPort("localhost", u.Port())
 	}
-	return address{u}, validateURL(u)
+	return address{url: u}, validateURL(u)
 }
 
 func validateURL(u *url.URL) error {
@@ -132,6 +161,25 @@ func validateURL(u *url.URL) error {
 		return errHostPort
 	case !databasePath.MatchString(u.Path):
 		return errors.New("invalid database number")
+	}
+	return checkNothingIgnored(u)
+}
+
+// checkNothingIgnored refuses the parts of a URL that go-redis would skip.
+func checkNothingIgnored(u *url.URL) error {
+	parameters := u.Query()
+	for name, values := range parameters {
+		if name != "addr" && len(slices.Compact(values)) > 1 {
+			return errors.New("a parameter has two values")
+		}
+	}
+	switch inPath, inQuery := pathDatabase(u), canonicalNumber(parameters.Get("db")); {
+	case strings.HasPrefix(inQuery, "-"):
+		return errors.New("invalid database number")
+	case inPath != "" && inQuery != "" && inPath != inQuery:
+		return errors.New("it names two databases")
+	case u.Fragment != "":
+		return errors.New("it has a #, which must be escaped as %23")
 	}
 	return nil
 }

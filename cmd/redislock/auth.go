@@ -7,26 +7,27 @@ import (
 	"time"
 )
 
-// resolveCredentials completes the addresses that have no password. The
-// fallback is the value of REDISCLI_AUTH.
-func (s *servers) resolveCredentials(ctx context.Context, fallback string) {
+// anyPassword logs in a user who needs no password. Redis accepts any for such
+// a user, and without one go-redis would stay the default user.
+const anyPassword = "nopass"
+
+// resolveCredentials completes the addresses that have no password.
+func (s *servers) resolveCredentials(ctx context.Context) {
+	fallback := cmp.Or(s.password, anyPassword)
 	ambiguous := make(map[string][]address)
 	for _, a := range s.addresses {
 		user := a.url.User.Username()
 		switch password, hasColon := a.url.User.Password(); {
 		case user != "" && !hasColon:
 			ambiguous[user] = append(ambiguous[user], a)
-		case password == "" && fallback != "":
+		case password == "" && (user != "" || s.password != ""):
 			a.url.User = url.UserPassword(user, fallback)
 		}
 	}
 	for word, addresses := range ambiguous {
-		// A user without a password accepts any, and go-redis needs one to
-		// authenticate at all.
-		password := cmp.Or(fallback, "nopass")
 		credentials := url.UserPassword("", word)
-		if s.isUser(ctx, addresses, word, password) {
-			credentials = url.UserPassword(word, password)
+		if s.isUser(ctx, addresses, word, fallback) {
+			credentials = url.UserPassword(word, fallback)
 		}
 		for _, a := range addresses {
 			a.url.User = credentials

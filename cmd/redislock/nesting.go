@@ -29,7 +29,7 @@ func digest(text string) string {
 func (s *servers) digest() string {
 	var all []string
 	for _, a := range s.addresses {
-		all = append(all, a.String()+"/"+cmp.Or(a.url.Query().Get("db"), strings.Trim(a.url.Path, "/"), "0"))
+		all = append(all, a.String()+"/"+cmp.Or(a.database(), "0"))
 	}
 	slices.Sort(all)
 	return digest(s.sentinel + " " + strings.Join(all, " "))

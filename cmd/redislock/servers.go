@@ -25,6 +25,8 @@ type servers struct {
 	caCert, cert, key string
 	nodeTimeout       duration
 
+	password string // the value of REDISCLI_AUTH
+
 	// Set by configure.
 	addresses []address
 	tls       *tls.Config // the certificates from the flags
@@ -49,7 +51,8 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	if err := s.configure(os.Getenv("REDIS_URL")); err != nil {
 		return nil, err
 	}
-	s.resolveCredentials(ctx, os.Getenv("REDISCLI_AUTH"))
+	s.password = os.Getenv("REDISCLI_AUTH")
+	s.resolveCredentials(ctx)
 	clients, err := s.clients()
 	if err != nil {
 		return nil, err
@@ -82,9 +85,9 @@ func (s *servers) configure(variable string) (err error) {
 	case strings.Contains(s.sentinel, "://"):
 		err = usageErrorf("-sentinel takes the name of the primary; pass the URLs of the sentinels with -redis")
 	case s.cluster:
-		_, err = clientOptions(s.addresses, redis.ParseClusterURL)
+		err = s.configureCluster()
 	case s.sentinel != "":
-		_, err = clientOptions(s.addresses, redis.ParseFailoverURL)
+		err = s.configureSentinel()
 	default:
 		_, err = clientOptions(s.addresses, redis.ParseURL)
 	}
@@ -115,39 +118,31 @@ func (s *servers) clients() ([]redislock.Client, error) {
 	return clients, err
 }
 
+func (s *servers) configureCluster() error {
+	if _, err := clientOptions(s.addresses, redis.ParseClusterURL); err != nil {
+		return err
+	}
+	for _, a := range s.addresses {
+		if cmp.Or(a.database(), "0") != "0" { // go-redis ignores it
+			return usageErrorf("-cluster supports only database 0")
+		}
+	}
+	return mergeSettings(s.addresses)
+}
+
 func (s *servers) clusterClient() (*redis.ClusterClient, error) {
-	all, err := clientOptions(s.addresses, redis.ParseClusterURL)
+	all, err := clientOptions(s.addresses[:1], redis.ParseClusterURL)
 	if err != nil {
 		return nil, err
 	}
 	o := all[0]
-	for _, other := range all[1:] {
-		o.Addrs = append(o.Addrs, other.Addrs...)
+	for _, other := range s.addresses[1:] {
+		o.Addrs = append(o.Addrs, other.String())
 	}
 	o.TLSConfig = s.tlsConfig(s.addresses[0])
 	o.ContextTimeoutEnabled = true
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	return redis.NewClusterClient(o), nil
-}
-
-// failoverClient uses the URL's credentials for both the sentinels and the
-// servers, unless its parameters name others for the servers.
-func (s *servers) failoverClient() (*redis.Client, error) {
-	all, err := clientOptions(s.addresses, redis.ParseFailoverURL)
-	if err != nil {
-		return nil, err
-	}
-	o := all[0]
-	for _, other := range all[1:] {
-		o.SentinelAddrs = append(o.SentinelAddrs, other.SentinelAddrs...)
-	}
-	if o.Username == "" && o.Password == "" {
-		o.Username, o.Password = o.SentinelUsername, o.SentinelPassword
-	}
-	o.MasterName = s.sentinel
-	o.TLSConfig = s.tlsConfig(s.addresses[0])
-	o.ContextTimeoutEnabled = true
-	return redis.NewFailoverClient(o), nil
 }
 
 // drain waits for the releases and withdrawals that run in the background.

@@ -10,7 +10,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -24,9 +23,12 @@ func (s *servers) hasTLSFlags() bool { return s.caCert != "" || s.cert != "" || 
 // loadCertificates reads the files named by -cacert, -cert and -key.
 func (s *servers) loadCertificates() error {
 	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
+	verifies := func(a address) bool { return a.usesTLS() && !a.skipsVerification() }
 	switch {
 	case s.hasTLSFlags() && !slices.ContainsFunc(s.addresses, address.usesTLS):
 		return usageErrorf("-cacert, -cert and -key need a TLS address: use rediss://")
+	case s.caCert != "" && !slices.ContainsFunc(s.addresses, verifies):
+		return usageErrorf("-cacert and skip_verify exclude each other")
 	case s.key != "" && s.cert == "":
 		return usageErrorf("-key needs -cert")
 	}
@@ -57,7 +59,7 @@ func (s *servers) tlsConfig(a address) *tls.Config {
 	}
 	config := s.tls.Clone()
 	config.ServerName = a.url.Hostname()
-	config.InsecureSkipVerify, _ = strconv.ParseBool(a.url.Query().Get("skip_verify"))
+	config.InsecureSkipVerify = a.skipsVerification()
 	return config
 }
 
