@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,7 +18,7 @@ func docBlock(t *testing.T, substr string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/command.md")
 	require.NoError(t, err)
-	for _, block := range regexp.MustCompile("(?ms)^```(?:sh)?\n(.*?)^```").FindAllStringSubmatch(string(text), -1) {
+	for _, block := range regexp.MustCompile("(?ms)^```(?:sh|ini)?\n(.*?)^```").FindAllStringSubmatch(string(text), -1) {
 		if strings.Contains(block[1], substr) {
 			return block[1]
 		}
@@ -80,6 +81,26 @@ func TestDocsCrontab(t *testing.T) {
 		}
 		require.Equal(t, runs, ran, jobs[i][1])
 	}
+}
+
+func TestDocsUnitFile(t *testing.T) {
+	t.Parallel()
+	setting := func(name string) string {
+		match := regexp.MustCompile(`(?m)^` + name + `=(.*)$`).FindStringSubmatch(docBlock(t, "[Service]"))
+		require.NotNil(t, match, name)
+		return match[1]
+	}
+	url := startMiniredis(t)
+	worker := writeScript(t, t.TempDir(), "worker", "#!/bin/sh\necho ready; read line")
+	args := strings.Fields(strings.Replace(setting("ExecStart"), "/srv/worker", worker, 1))[1:]
+	active := start(t, url, args...)
+	active.waitFor(&active.out, "ready")
+	standby := start(t, url, args...)
+	waitForQueue(t, url, "worker")
+
+	signalAll(family(t, active.Process.Pid), syscall.SIGTERM)
+	standby.waitFor(&standby.out, "ready")
+	require.Equal(t, setting("SuccessExitStatus"), strconv.Itoa(active.wait()))
 }
 
 func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
