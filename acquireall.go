@@ -424,9 +424,8 @@ func (s *setAcquisition) giveBack(ctx context.Context, from int) int {
 // drop starts releasing locks that the caller will not get.
 func (s *setAcquisition) drop(ctx context.Context, locks []*Lock) {
 	for _, l := range locks {
-		l.mu.Lock()
-		l.minHold, l.ownerless = 0, true
-		l.mu.Unlock()
+		l.disown()
+		l.skipMinHold()
 	}
 	s.releases = append(s.releases, startReleases(ctx, locks)...)
 }

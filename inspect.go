@@ -248,19 +248,26 @@ func (l *Lock) prompt() {
 	l.lk.queues.RetryHead(l.spec.Keys.Lock)
 }
 
-// endRevoked ends every handle of l's token as revoked and returns them. The
-// caller must pass them to freeRevoked.
-func (l *Lock) endRevoked() []*Lock {
-	l.lk.pending.Begin(l.spec.Token.Text)
-	siblings := l.lk.endHandles(l.spec.Token.Text, l, errLostRevoked, EventRevoked)
-	l.lose(errLostRevoked)
-	return append(siblings, l)
+// endRevoked ends every handle of token as revoked, with its contexts, and
+// reports whether the marker may be released. It may not while a handle is
+// pinned: the function of a WithLock call may still be rolling back, and that
+// call releases the marker when the function returns.
+func (lk *Locker) endRevoked(token string) (free bool) {
+	lk.loseAll(token, errLostRevoked)
+	return !lk.handles.Any(token, func(l *Lock) bool { return l.pinned })
 }
 
-// freeRevoked releases the marker, unless that is left to WithLock.
-func (l *Lock) freeRevoked(ctx context.Context, ended []*Lock) {
+// endRevoked is [Locker.endRevoked] for l's token. The caller must pass the
+// result to freeRevoked.
+func (l *Lock) endRevoked() (free bool) {
+	l.lk.pending.Begin(l.spec.Token.Text)
+	return l.lk.endRevoked(l.spec.Token.Text)
+}
+
+// freeRevoked releases the marker if free is set.
+func (l *Lock) freeRevoked(ctx context.Context, free bool) {
 	defer l.lk.pending.End(l.spec.Token.Text)
-	if !l.lk.awaitStopped(l.spec.Token.Text, ended) {
+	if !free {
 		return
 	}
 	bounded, cancel := context.WithTimeout(ctx, cleanup.AttemptTimeout)
@@ -269,23 +276,4 @@ func (l *Lock) freeRevoked(ctx context.Context, ended []*Lock) {
 		l.claim.Undo(ctx)
 	}
 	l.lk.queues.RetryHead(l.spec.Keys.Lock)
-}
-
-// awaitStopped waits for the contexts of a revoked token's handles to end, and
-// reports whether the marker may be released. It may not while the token is
-// pinned: the function of a WithLock call may still be rolling back, and that
-// call releases the marker when the function returns.
-func (lk *Locker) awaitStopped(token string, ended []*Lock) bool {
-	for _, l := range ended {
-		l.contexts.wait()
-	}
-	return !lk.handles.Pinned(token)
-}
-
-// unpinLocked reverts the pin that WithLock holds, if any. l.mu must be held.
-func (l *Lock) unpinLocked() {
-	if l.pinned {
-		l.pinned = false
-		l.lk.handles.SetPinned(l.spec.Token.Text, false)
-	}
 }

@@ -29,49 +29,61 @@ type Lock struct {
 	observed *observation // nil without an observer
 	watchdog *watchdog    // nil if the lock is never renewed
 
-	term     lease.Term
-	contexts derivedContexts
-	released atomic.Pointer[Error] // wraps ErrReleased; allocated on demand
+	term     lease.Term            // its Err says whether and why the handle has ended
 	reported atomic.Pointer[error] // the result of Err, once it is final
+	room     [1]*Lock              // lets handleTable list a token without allocating
 
 	mu         sync.Mutex
+	state      state
+	partial    bool // the lock belongs to a set that is still being acquired
+	pinned     bool // WithLock will release it; see endRevoked
+	ownerless  bool // nobody is left to repeat a failed release
+	listed     bool // in Locker.handles
+	lossLogged bool
 	minHold    time.Duration // counted from the grant
 	extending  chan struct{} // serializes Extend; allocated on demand
 	release    *release      // the latest release, or nil
-	siblings   []*Lock       // handles that a release has ended; see cleanUp
-	partial    bool          // the lock belongs to a set that is still being acquired
-	pinned     bool          // WithLock will release it; see awaitStopped
-	ownerless  bool          // see startFinalRelease
-	lossLogged bool
+	siblings   []*Lock       // the token's other handles, as of the releases
+	settle     *time.Timer   // ends stateUnconfirmed
 
-	// sentInTime is set if a release was sent during the lease and got no
+	// unanswered is the first attempt to release that may have run without a
 	// reply. Only the running release accesses it.
-	sentInTime bool
+	unanswered releaseTime
 }
 
-// newLock returns the handle for a grant and starts tracking its lease.
+// newLock returns the handle for a grant.
 func (lk *Locker) newLock(a *acquisition, g waitq.Grant) *Lock {
-	inSet := a.opts.inSet
-	l := &Lock{
-		lk: lk, spec: a.Spec, fence: g.Fence, claim: a.claim, observed: a.observed,
-		granted: g.Server, partial: inSet,
-	}
+	l := a.newHandle()
+	l.start(a, g)
+	return l
+}
+
+// newHandle returns a handle in statePending.
+func (a *acquisition) newHandle() *Lock {
+	return &Lock{lk: a.lk, spec: a.Spec, claim: a.claim, observed: a.observed, partial: a.opts.inSet}
+}
+
+// start starts tracking the lease of a grant. It returns false if the handle has
+// ended while it was pending.
+func (l *Lock) start(a *acquisition, g waitq.Grant) bool {
 	if l.observed != nil {
-		l.observed.granted(a.via(g.Source), l.spec.Token.Text, l.fence, l.spec.Keys.Shared)
+		l.observed.granted(a.via(g.Source), l.spec.Token.Text, g.Fence, l.spec.Keys.Shared)
 	}
-	if a.opts.watchdog || inSet {
-		l.watchdog = &watchdog{lock: l, inSet: inSet}
+	l.lk.fences.Acquired(l.spec.Keys.Lock)
+	l.mu.Lock()
+	l.fence, l.granted = g.Fence, g.Server
+	if a.opts.watchdog || a.opts.inSet {
+		l.watchdog = &watchdog{lock: l, inSet: a.opts.inSet}
 	}
-	lk.fences.Acquired(l.spec.Keys.Lock)
-	l.term.Start(&lk.clocks, g.Anchor, a.TTL, l.checkLease)
-	lk.handles.Add(l.spec.Token.Text, l, a.TTL)
-	if cause, _ := l.term.Peek(); cause != nil { // it expired before Add
-		lk.handles.Remove(l.spec.Token.Text, l)
+	started := l.move(onGrant, nil)
+	if started {
+		l.term.Start(&l.lk.clocks, g.Anchor, a.TTL, l.checkLease)
 	}
-	if !inSet {
+	l.mu.Unlock()
+	if started && !a.opts.inSet {
 		l.activate(a.opts, 0)
 	}
-	return l
+	return started
 }
 
 // activate applies the options that take effect when the caller gets the lock.
@@ -82,10 +94,8 @@ func (l *Lock) activate(opts acquireOptions, age time.Duration) {
 	if opts.minHold > 0 {
 		l.minHold = opts.minHold + age
 	}
-	if opts.runsFn {
-		l.pinned = true
-		l.lk.handles.SetPinned(l.spec.Token.Text, true)
-	}
+	l.pinned = opts.runsFn && l.state != stateEnded
+	l.follow()
 	l.mu.Unlock()
 	if opts.watchdog {
 		l.watchdog.start(opts)
@@ -239,18 +249,10 @@ func (l *Lock) cause() error {
 	if err := l.reported.Load(); err != nil {
 		return *err
 	}
-	if cause, _ := l.term.Peek(); cause == nil && l.term.Expired() {
+	if l.term.Err() == nil && l.term.Expired() {
 		l.lose(l.expiryCause()) // the timer is late, or the machine was suspended
 	}
-	cause := l.term.Err()
-	if !errors.Is(cause, ErrReleased) {
-		return cause
-	}
-	// The Error is large and rarely needed, so Release does not allocate it.
-	if l.released.Load() == nil {
-		l.released.CompareAndSwap(nil, &Error{Op: opHold, Key: l.spec.Keys.Lock, Err: ErrReleased})
-	}
-	return l.released.Load()
+	return l.term.Err()
 }
 
 // Context returns a child of parent that is canceled when the lock ends, with
@@ -263,65 +265,20 @@ func (l *Lock) cause() error {
 // After [Locker.Revoke], the next holder may start as soon as these contexts
 // are canceled. Work that needs time to stop should use [Locker.WithLock].
 func (l *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(parent)
 	if l.isZero() {
-		cancel(l.Err())
-		return ctx, func() { cancel(nil) }
+		return canceled(parent, l.Err())
 	}
-	l.contexts.add()
-	stop := context.AfterFunc(l.term.Context(), func() {
-		cancel(l.cause())
-		l.contexts.ended()
-	})
-	// Check only after registering, or a revoked lock could be freed while
-	// this context is live.
 	if err := l.cause(); err != nil {
-		cancel(err)
+		return canceled(parent, err)
 	}
-	return ctx, func() {
-		stopped := stop()
-		cancel(nil)
-		if stopped {
-			l.contexts.ended()
-		}
-	}
+	return l.term.Derive(parent)
 }
 
-// derivedContexts counts the live contexts derived from a lock. Each is
-// canceled in its own goroutine, shortly after the lock ends. Unlike a
-// sync.WaitGroup, it allows add to race with wait.
-type derivedContexts struct {
-	mu   sync.Mutex
-	n    int
-	idle chan struct{} // closed when n drops to zero; allocated by wait
-}
-
-func (c *derivedContexts) add() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.n++
-}
-
-func (c *derivedContexts) ended() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.n--; c.n == 0 && c.idle != nil {
-		close(c.idle)
-		c.idle = nil
-	}
-}
-
-// wait blocks until every context has ended.
-func (c *derivedContexts) wait() {
-	c.mu.Lock()
-	if c.n > 0 && c.idle == nil {
-		c.idle = make(chan struct{})
-	}
-	idle := c.idle
-	c.mu.Unlock()
-	if idle != nil {
-		<-idle
-	}
+// canceled returns a child of parent that has ended with cause.
+func canceled(parent context.Context, cause error) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	cancel(cause)
+	return ctx, func() {}
 }
 
 // Extend sets the lease to ttl from now, which may also shorten it. A watchdog
@@ -427,8 +384,8 @@ func (l *Lock) checkExtendable() error {
 	if !l.releaseBegun() && l.cause() == nil {
 		return nil
 	}
-	switch cause, _ := l.term.Peek(); {
-	case errors.Is(cause, ErrDetached):
+	switch {
+	case errors.Is(l.term.Err(), ErrDetached):
 		return ErrDetached
 	case l.releaseBegun():
 		return ErrReleased
@@ -448,23 +405,9 @@ func (l *Lock) checkExtendable() error {
 // A renewal or Extend that has had no reply may still set the lease to its TTL,
 // without the new holder knowing.
 func (l *Lock) Detach() string {
-	if l.isZero() || l.cause() != nil {
+	if l.isZero() || l.cause() != nil || !l.leave(onDetach, nil) {
 		return ""
 	}
-	// End the handle first: a renewal that finds the claim abandoned must not
-	// report a loss.
-	cause := l.failed(opHold, ErrDetached)
-	l.mu.Lock()
-	if l.release.is(releaseRunning) || !l.endWith(cause) {
-		l.mu.Unlock()
-		return ""
-	}
-	l.release = &release{state: releaseDetached, err: ErrDetached, done: closed}
-	l.unpinLocked()
-	l.mu.Unlock()
-	l.claim.Abandon()
-	l.wakeWaiters()
-	l.observed.ended(EventReleased, cause)
 	return l.spec.Token.Text
 }
 
@@ -497,86 +440,6 @@ func (l *Lock) expiryCause() *lossError {
 		return &lossError{why: "its lease ended, and renewing it failed: " + err.Error()}
 	}
 	return &lossError{why: "its lease ended"}
-}
-
-// lose ends the handle as lost, unless it has already ended. If a release is
-// running, reporting is left to it. Holding l.mu ensures that a later Release
-// finds the warning queued, and so waits for it.
-func (l *Lock) lose(why *lossError) {
-	err := l.failed(opHold, why)
-	l.mu.Lock()
-	first := l.endWith(err)
-	if first && !l.release.is(releaseRunning) {
-		l.observed.ended(why.event(), err)
-		l.logLossLocked("redislock: lock lost", err)
-	}
-	l.mu.Unlock()
-	if first {
-		l.wakeWaiters()
-	}
-	if first && why == errGone {
-		l.explainLoss()
-	}
-}
-
-// explainLoss looks for the cause if the key vanished within its lease.
-func (l *Lock) explainLoss() {
-	if !l.term.Expired() {
-		l.lk.deployment.ExplainLoss(l.lk.log)
-	}
-}
-
-// endWith ends the handle with cause. It returns false if it had already ended.
-func (l *Lock) endWith(cause error) (first bool) {
-	first = l.term.End(cause)
-	l.lk.handles.Remove(l.spec.Token.Text, l)
-	l.watchdog.stop()
-	return first
-}
-
-// endHandles ends the live handles of token other than except, which may be
-// nil, and returns them.
-func (lk *Locker) endHandles(token string, except *Lock, cause error, event EventKind) (ended []*Lock) {
-	for _, l := range lk.handles.Invalidate(token, except) {
-		if err := l.failed(opHold, cause); l.endWith(err) {
-			l.wakeWaiters()
-			l.claim.Abandon()
-			l.observed.ended(event, err)
-			ended = append(ended, l)
-		}
-	}
-	return ended
-}
-
-// wakeWaiters tells the local queue that l has ended without a handoff.
-func (l *Lock) wakeWaiters() {
-	if l.spec.Keys.Shared {
-		l.lk.queues.SharedEnded(l.spec.Keys.Lock, l.spec.Token.Text)
-	} else {
-		l.lk.queues.Lost(l.spec.Keys.Lock, l.spec.Token.Text)
-	}
-}
-
-// recheck wakes the waiters if l has already ended. Call it after registering l
-// as the holder of a local queue, which would have missed an earlier end.
-func (l *Lock) recheck() {
-	if cause, _ := l.term.Peek(); cause != nil {
-		l.wakeWaiters()
-	}
-}
-
-// logLoss logs the loss of the lock once, however often it is detected.
-func (l *Lock) logLoss(message string, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.logLossLocked(message, err)
-}
-
-func (l *Lock) logLossLocked(message string, err error) {
-	if !l.lossLogged {
-		l.lossLogged = true
-		l.warnLocked(message, err)
-	}
 }
 
 // warnLocked logs a warning, unless no caller has received the lock yet. l.mu

@@ -312,30 +312,6 @@ func TestMutualExclusion(t *testing.T) {
 	})
 }
 
-func TestDerivedContextsWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var c derivedContexts
-		c.wait() // returns immediately without contexts
-		for range 2 {
-			c.add()
-			c.add()
-			done := make(chan struct{})
-			go func() {
-				c.wait()
-				close(done)
-			}()
-			for range 2 {
-				synctest.Wait()
-				require.False(t, fakeredis.IsClosed(done))
-				c.ended()
-			}
-			<-done
-		}
-		c.add()
-		c.ended() // must not block without a waiter
-	})
-}
-
 func TestTTLOfLostLockIsNotHeld(t *testing.T) {
 	for name, end := range losses {
 		t.Run(name, func(t *testing.T) {

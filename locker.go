@@ -16,7 +16,6 @@ import (
 	"github.com/redislock/redislock/internal/lease"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/redlock"
-	"github.com/redislock/redislock/internal/registry"
 	"github.com/redislock/redislock/internal/testhook"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
@@ -51,7 +50,7 @@ type Locker struct {
 
 	clocks  lease.Clocks
 	queues  waitq.Table
-	handles registry.Registry[*Lock]
+	handles handleTable
 	pending cleanup.Pending
 	log     *dispatch.Logger
 
@@ -87,7 +86,7 @@ func New(client Client, opts ...Option) *Locker {
 	}
 	o := newOptions(opts)
 	lk := new(Locker)
-	hooks := cleanup.Hooks{Pending: &lk.pending, Undone: lk.undone, Freed: lk.queues.RetryHead, Ended: lk.handles.Confirm}
+	hooks := cleanup.Hooks{Pending: &lk.pending, Undone: lk.undone, Freed: lk.queues.RetryHead, Ended: lk.settled}
 	single := backend.NewSingle(newEngine(d, client, o), o.config(), o.replicaTimeout, hooks)
 	lk.deployment = diagnose.Deployment{
 		Servers: []diagnose.Server{{Addr: addrOf(client), Client: client, Conn: single.Conn()}},
@@ -324,6 +323,13 @@ func (lk *Locker) keysFor(name string) (protocol.Keys, error) {
 // undone reports that cleanup released an orphaned lock.
 func (lk *Locker) undone(ctx context.Context, key, token string) {
 	lk.opts.observer.undone(ctx, lk.opts.prefix, key, token)
+}
+
+// settled records that cleanup has removed token from Redis.
+func (lk *Locker) settled(token string) {
+	for _, l := range lk.handles.Of(token, nil) {
+		l.apply(onSettle, nil)
+	}
 }
 
 // pushed handles a message from an inbox: a grant, or a prompt to check Redis.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/lease"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
@@ -32,11 +33,7 @@ type Locks struct {
 	reported atomic.Pointer[error] // the result of Err, once it is final
 
 	watchOnce sync.Once
-	done      chan struct{} // created by watch
-
-	mu       sync.Mutex // acquired with the mutexes of a Lock held
-	ended    error      // the first cause that was noticed
-	contexts map[context.Context]context.CancelCauseFunc
+	first     lease.Ending // ends with the first lock, once watch has run
 }
 
 // windowSize returns the number of names that a set works on at a time.
@@ -212,7 +209,7 @@ func (ls *Locks) Done() <-chan struct{} {
 		return l.Done()
 	}
 	ls.watchOnce.Do(ls.watch)
-	return ls.done
+	return ls.first.Context().Done()
 }
 
 // Err returns nil while all locks are held. After that it always returns the
@@ -235,9 +232,7 @@ func (ls *Locks) cause() error {
 	if err := ls.reported.Load(); err != nil {
 		return *err
 	}
-	ls.mu.Lock()
-	cause := ls.ended
-	ls.mu.Unlock()
+	cause := ls.first.Err()
 	for _, l := range ls.locks {
 		if errors.Is(cause, ErrLost) {
 			break
@@ -256,45 +251,17 @@ func (ls *Locks) Context(parent context.Context) (context.Context, context.Cance
 		return l.Context(parent)
 	}
 	ls.watchOnce.Do(ls.watch)
-	ctx, cancel := context.WithCancelCause(parent)
-	ls.mu.Lock()
-	ls.contexts[ctx] = cancel
-	ls.mu.Unlock()
 	if err := ls.cause(); err != nil {
-		cancel(err)
+		return canceled(parent, err)
 	}
-	return ctx, func() {
-		cancel(nil)
-		ls.mu.Lock()
-		defer ls.mu.Unlock()
-		delete(ls.contexts, ctx)
-	}
+	return ls.first.Derive(parent)
 }
 
-// watch arranges for the first lock that ends to end the set. It does so
-// synchronously, so the set's contexts have ended before a revoked lock is
-// freed.
+// watch arranges for the first lock that ends to end the set.
 func (ls *Locks) watch() {
-	ls.done = make(chan struct{})
-	ls.contexts = make(map[context.Context]context.CancelCauseFunc)
+	end := func(cause error) { ls.first.End(cause) }
 	for _, l := range ls.locks {
-		l.term.OnEnd(func(cause error) { ls.end(l, cause) })
-	}
-}
-
-func (ls *Locks) end(l *Lock, cause error) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	if ls.ended != nil {
-		return
-	}
-	if errors.Is(cause, ErrReleased) { // a term stores only the sentinel
-		cause = l.failed(opHold, ErrReleased)
-	}
-	ls.ended = cause
-	close(ls.done)
-	for _, cancel := range ls.contexts {
-		cancel(cause)
+		l.term.OnEnd(end)
 	}
 }
 
@@ -317,9 +284,7 @@ func (ls *Locks) lost() error {
 func (ls *Locks) finish(ctx context.Context, returned bool) error {
 	longest := ls.locks[0]
 	for _, l := range ls.locks {
-		l.mu.Lock()
-		l.ownerless = true
-		l.mu.Unlock()
+		l.disown()
 		if l.Until().After(longest.Until()) {
 			longest = l
 		}

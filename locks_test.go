@@ -57,17 +57,6 @@ func TestIncompleteBurstDoesNotDelayLaterRequests(t *testing.T) {
 	})
 }
 
-func TestLocksForgetsCanceledContexts(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		locks := r.all(r.locker(), abc, time.Minute)
-		_, cancel := locks.Context(t.Context())
-		require.Len(t, locks.contexts, 1)
-		cancel()
-		require.Empty(t, locks.contexts)
-		require.NoError(t, locks.Release(t.Context()))
-	})
-}
-
 func TestLocksErrPrefersLoss(t *testing.T) {
 	errOf := map[string]func(t *testing.T, locks *Locks) error{
 		"Err":  func(_ *testing.T, locks *Locks) error { return locks.Err() },

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
-	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -58,28 +57,13 @@ func (l *Lock) Release(ctx context.Context) error {
 //
 //  1. beginRelease stops renewal.
 //  2. releaseInline or releaseAsync makes the attempts.
-//  3. releaseHook ends the handle just before a request is written.
-//  4. endReleaseAttempt applies the reply or failure of each attempt.
+//  3. OnWrite ends the token's handles just before a request is written.
+//  4. endReleaseAttempt interprets the reply or failure of each attempt.
 //  5. completeRelease records the result and wakes the callers.
-//
-// Its fields are guarded by Lock.mu.
 type release struct {
-	state releaseState
-	err   error         // what the next caller gets
-	done  chan struct{} // closed when completeRelease has finished
+	err  error         // what the next caller gets; guarded by Lock.mu
+	done chan struct{} // closed when completeRelease has finished
 }
-
-type releaseState uint8
-
-const (
-	releaseRunning  releaseState = iota
-	releaseFailed                // Redis may still hold the token; can be repeated
-	releaseSettled               // Redis has replied that the token is gone
-	releaseDetached              // Detach has taken the place of the release
-)
-
-// is reports whether r exists and is in the given state.
-func (r *release) is(state releaseState) bool { return r != nil && r.state == state }
 
 // startRelease releases the lock without waiting for the result.
 func (l *Lock) startRelease(ctx context.Context) *release {
@@ -90,21 +74,26 @@ func (l *Lock) startRelease(ctx context.Context) *release {
 	return r
 }
 
-// startFinalRelease is like startRelease, for a lock that has no owner left to
-// repeat a failed release. The cleaner takes over in that case.
-func (l *Lock) startFinalRelease(ctx context.Context) *release {
+// disown records that nobody is left to repeat a failed release. The cleaner
+// then takes over.
+func (l *Lock) disown() {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.ownerless = true
-	l.mu.Unlock()
-	return l.startRelease(ctx)
 }
 
-// drop releases a lock that never reached its caller, ignoring WithMinHold.
-func (l *Lock) drop(ctx context.Context) {
+// skipMinHold makes the release ignore WithMinHold.
+func (l *Lock) skipMinHold() {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.minHold = 0
-	l.mu.Unlock()
-	l.startFinalRelease(ctx)
+}
+
+// drop releases a lock that never reached its caller.
+func (l *Lock) drop(ctx context.Context) {
+	l.disown()
+	l.skipMinHold()
+	l.startRelease(ctx)
 }
 
 // beginRelease stops renewal and creates a release, which the caller must run.
@@ -112,14 +101,12 @@ func (l *Lock) drop(ctx context.Context) {
 func (l *Lock) beginRelease() (r *release, begun bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.release != nil && !l.release.is(releaseFailed) {
-		return l.release, false
+	if begun = l.move(onRelease, nil); begun {
+		// No handle can join these, because Resume now refuses the token.
+		l.siblings = append(l.siblings, l.lk.handles.Of(l.spec.Token.Text, l)...)
+		l.lk.pending.Begin(l.spec.Token.Text)
 	}
-	l.watchdog.stop()
-	l.unpinLocked()
-	l.release = &release{done: make(chan struct{})}
-	l.lk.pending.Begin(l.spec.Token.Text)
-	return l.release, true
+	return l.release, begun
 }
 
 // releaseInline runs r in the goroutine of a caller that cannot be canceled,
@@ -186,15 +173,19 @@ func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, e
 // A releaseAttempt is the state of one request while it is in flight.
 type releaseAttempt struct {
 	successor *waitq.Waiter // the local waiter it hands the lock to, or nil
-	inTime    bool          // the lease was valid when it began
+	releaseTime
+}
+
+// A releaseTime says when an attempt to release began.
+type releaseTime struct {
+	at     time.Time
+	inTime bool // the lock was not known to be lost
 }
 
 // beginReleaseAttempt prepares a request. The caller must report its outcome to
 // endReleaseAttempt.
 func (l *Lock) beginReleaseAttempt() (request backend.ReleaseAttempt, a releaseAttempt) {
-	cause, _ := l.term.Peek()
-	a.inTime = (cause == nil || errors.Is(cause, ErrReleased)) && !l.term.Expired()
-	l.lk.handles.BeginRelease(l.spec.Token.Text)
+	a.at, a.inTime = time.Now(), !errors.Is(l.term.Err(), ErrLost) && !l.term.Expired()
 	request = backend.ReleaseAttempt{TTL: l.term.TTL(), Kept: l.minHoldArg(), WriteHook: (*releaseHook)(l)}
 	request.Next, a.successor = l.lk.beginHandoff(l.spec)
 	return request, a
@@ -216,109 +207,75 @@ func (l *Lock) minHoldArg() protocol.MinHold {
 // releaseHook keeps OnWrite out of the public methods of Lock.
 type releaseHook Lock
 
-// OnWrite ends every handle of the token just before a release is written.
-func (h *releaseHook) OnWrite() {
-	l := (*Lock)(h)
-	l.term.MayEnd(ErrReleased)
-	if l.endSiblings() {
-		l.cleanUp(context.Background()) // a quorum may have completed already
-	}
-}
+// OnWrite implements [transport.WriteHook].
+func (h *releaseHook) OnWrite() { (*Lock)(h).releaseSent() }
 
-// endSiblings ends the other handles of l's token, and reports whether there
-// were any. The release is deliberate, so their loss is not logged.
-func (l *Lock) endSiblings() bool {
-	ended := l.lk.endHandles(l.spec.Token.Text, l, errReleasedByOther, EventReleased)
-	if len(ended) == 0 {
-		return false
-	}
-	for _, sibling := range ended {
-		sibling.mu.Lock()
-		sibling.lossLogged = true
-		sibling.mu.Unlock()
-	}
+// releaseSent ends every handle of the token, because the running release may
+// take effect at any time from now on.
+func (l *Lock) releaseSent() {
+	var siblings []*Lock
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.siblings = append(l.siblings, ended...)
-	return true
+	if l.move(onSend, nil); l.state == stateReleasing {
+		siblings = l.siblings
+	}
+	l.mu.Unlock()
+	for _, sibling := range siblings {
+		sibling.lose(errReleasedByOther)
+	}
 }
 
-// endReleaseAttempt applies the outcome of a request. It returns the result of
-// the release so far, and whether another attempt would be pointless.
+// endReleaseAttempt interprets the outcome of a request. It returns the result
+// of the release so far, and whether another attempt would be pointless.
 func (l *Lock) endReleaseAttempt(ctx context.Context, a releaseAttempt, reply protocol.ReleaseReply, err error) (stop bool, _ error) {
-	defer l.lk.handles.EndRelease(l.spec.Token.Text)
+	maybeExecuted := transport.MaybeExecuted(err)
+	if err == nil || maybeExecuted {
+		l.releaseSent() // a mock of the client writes nothing
+	}
+	if maybeExecuted && l.unanswered.at.IsZero() {
+		l.unanswered = a.releaseTime
+	}
 	l.lk.endHandoff(ctx, a.successor, reply, err)
 	switch {
-	case err == nil:
-		return true, l.applyReleaseReply(reply)
-	case transport.MaybeExecuted(err):
-		l.sentInTime = l.sentInTime || a.inTime
-		l.markUnconfirmed()
-		l.endWith(ErrReleased)
-	default:
-		l.term.DidNotEnd()
-	}
-	return !transport.IsTransient(err), err
-}
-
-// applyReleaseReply ends the handle and returns the result of the release.
-func (l *Lock) applyReleaseReply(reply protocol.ReleaseReply) error {
-	cause, _ := l.term.Peek()
-	switch {
-	case isRevoked(cause): // reported when it was found
-		return errRevoked
-	case reply.Revoked:
-		l.loseAtRelease(errLostRevoked)
-		l.logLoss("redislock: lock lost", l.failed(opHold, errLostRevoked))
-		return errRevoked
-	case reply.Found, l.sentInTime && !reply.Lost:
+	case err != nil:
+		return !transport.IsTransient(err), err
+	case reply.Revoked, isRevoked(l.term.Err()):
+		return true, errRevoked
+	case reply.Found, l.unanswered.inTime && !reply.Lost:
 		// If nothing was found, assume that the attempt whose reply was lost
 		// did the work. A record of released tokens in Redis would make that
 		// certain, but every release would pay for it.
-		l.endWith(ErrReleased)
-		return nil
+		return true, nil
 	}
-	l.loseAtRelease(errNothingToRelease)
-	l.logLoss("redislock: nothing to release; the work may have run twice", ErrNotHeld)
-	l.explainLoss()
-	return ErrNotHeld
-}
-
-// loseAtRelease records a loss that a release has found. The handle may have
-// ended as released when the request was sent; Err still reports the loss,
-// unless it has already returned another error.
-func (l *Lock) loseAtRelease(why *lossError) {
-	l.lose(why)
-	if errors.Is(l.term.Err(), ErrReleased) {
-		_ = l.report(l.failed(opHold, why))
-	}
-}
-
-// markUnconfirmed makes Resume refuse the token for as long as a delayed
-// release could still free the lock.
-func (l *Lock) markUnconfirmed() {
-	l.lk.handles.MarkUnconfirmed(l.spec.Token.Text, l.term.TTL(), cleanup.Window)
+	return true, ErrNotHeld
 }
 
 // completeRelease records the result of r and wakes its callers. It runs
 // exactly once for each release, and does not block.
 func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
+	var siblings []*Lock
 	l.mu.Lock()
-	r.state, r.err = releaseFailed, err
-	if err == nil || errors.Is(err, ErrNotHeld) {
-		r.state = releaseSettled
-		l.lk.handles.Confirm(l.spec.Token.Text)
+	if l.ownerless { // the cleaner may take over, and it has no write hook
+		l.move(onSend, nil)
 	}
-	l.emitReleaseEnd(err)
-	failed, ownerless := r.is(releaseFailed), l.ownerless
+	l.move(onResult, err)
+	orphaned := l.state != stateEnded && l.ownerless
+	if orphaned || l.state == stateEnded {
+		siblings, l.siblings = l.siblings, nil
+	}
 	l.mu.Unlock()
 
-	if failed && ownerless {
-		l.abandonRelease(r)
-	} else if cause, final := l.term.Peek(); failed && final {
-		l.endWith(cause) // the write hook ends a term but leaves it watched
+	for _, sibling := range siblings {
+		sibling.lose(errReleasedByOther)
 	}
-	l.cleanUp(ctx)
+	for _, sibling := range siblings {
+		sibling.claim.UndoLate(ctx)
+	}
+	if orphaned {
+		l.claim.Undo(ctx)
+	}
+	if errors.Is(err, ErrNotHeld) && !isRevoked(err) {
+		l.explainLoss()
+	}
 	if l.spec.Keys.Shared { // its release carries no successor
 		l.wakeWaiters()
 	}
@@ -326,48 +283,10 @@ func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
 	close(r.done)
 }
 
-// emitReleaseEnd reports the end of the handle, if it has ended, given the
-// result of its release. l.mu must be held.
-func (l *Lock) emitReleaseEnd(err error) {
-	if l.observed == nil {
-		return
-	}
-	switch cause, final := l.term.Peek(); {
-	case !final:
-	case err == nil:
-		l.observed.ended(EventReleased, nil)
-	case isRevoked(cause), isRevoked(err):
-		l.observed.ended(EventRevoked, l.failed(opHold, errLostRevoked))
-	case errors.Is(err, ErrNotHeld):
-		l.observed.ended(EventNotHeld, l.failed(opRelease, err))
-	default:
-		l.observed.ended(EventReleased, l.failed(opRelease, err))
-	}
-}
-
-// cleanUp passes to the cleaner whatever the token may still have in Redis. It
-// does nothing while another attempt to release may follow.
-func (l *Lock) cleanUp(ctx context.Context) {
-	var siblings []*Lock
-	l.mu.Lock()
-	orphaned := l.release.is(releaseFailed) && l.ownerless
-	if orphaned || l.release.is(releaseSettled) {
-		siblings, l.siblings = l.siblings, nil
-	}
-	l.mu.Unlock()
-	if orphaned {
-		l.claim.Undo(ctx)
-	}
-	for _, sibling := range siblings {
-		sibling.claim.UndoLate(ctx)
-	}
-}
-
 // awaitRelease returns the result of r, waiting as long as budget allows.
 func (l *Lock) awaitRelease(ctx context.Context, r *release, budget *deadline.Budget) error {
 	if !budget.Wait(r.done) {
-		l.abandonRelease(r)
-		l.cleanUp(ctx) // in case r has just completed
+		l.releaseSent() // it goes on in the background, even if nothing was sent yet
 		if ctx.Err() != nil {
 			return l.failed(opRelease, transport.ContextError(ctx))
 		}
@@ -395,22 +314,4 @@ func (l *Lock) awaitCleanup(ctx context.Context) {
 	limit, cancel := context.WithTimeout(context.Background(), cleanupGrace)
 	defer cancel()
 	_ = l.lk.pending.Wait(limit, l.spec.Token.Text) // the rest runs in the background
-}
-
-// abandonRelease ends a handle whose release continues in the background, where
-// it may take effect at any time even if nothing has been sent yet.
-func (l *Lock) abandonRelease(r *release) {
-	l.mu.Lock()
-	if !r.is(releaseSettled) {
-		l.markUnconfirmed()
-	}
-	l.endWith(ErrReleased)
-	if r.is(releaseFailed) {
-		l.emitReleaseEnd(r.err)
-	}
-	ownerless := l.ownerless
-	l.mu.Unlock()
-	if ownerless { // the cleaner's requests have no write hook
-		l.endSiblings()
-	}
 }

@@ -23,12 +23,12 @@ func TestReleaseReplyDecidesErr(t *testing.T) {
 		before   func(r *fakeRedis)
 		earlyErr bool // Err is called while the request is in flight
 		err      error
-		end      error // nil if the lock is still held
+		end      error
 	}{
 		"done":                {func(*fakeRedis) {}, false, nil, ErrReleased},
 		"not held":            {func(r *fakeRedis) { r.TakeOver("lock:a") }, false, ErrNotHeld, ErrLost},
 		"not held, early Err": {func(r *fakeRedis) { r.TakeOver("lock:a") }, true, ErrNotHeld, ErrReleased},
-		"refused":             {func(r *fakeRedis) { r.FailOnce(opRelease, "MISCONF no") }, false, errWork, nil},
+		"refused":             {func(r *fakeRedis) { r.FailOnce(opRelease, "MISCONF no") }, false, errWork, ErrReleased},
 		"refused, early Err":  {func(r *fakeRedis) { r.FailOnce(opRelease, "MISCONF no") }, true, errWork, ErrReleased},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -53,11 +53,7 @@ func TestReleaseReplyDecidesErr(t *testing.T) {
 				default:
 					requireFailure(t, err, opRelease, "lock:a", c.err)
 				}
-				if c.end == nil {
-					require.NoError(t, lock.Err())
-				} else {
-					requireFailure(t, lock.Err(), opHold, "lock:a", c.end)
-				}
+				requireFailure(t, lock.Err(), opHold, "lock:a", c.end)
 				if c.earlyErr {
 					require.Same(t, early, lock.Err(), "Err must not change")
 				}
@@ -66,9 +62,7 @@ func TestReleaseReplyDecidesErr(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				require.Equal(t, before, r.Requests(opExtend), "no renewal")
 				require.True(t, isDone(lock))
-				if c.end != nil {
-					requireFailure(t, lock.Err(), opHold, "lock:a", c.end)
-				}
+				requireFailure(t, lock.Err(), opHold, "lock:a", c.end)
 				require.Zero(t, lock.lk.clocks.Watched(), "the lease must no longer be watched")
 			})
 		})
@@ -85,7 +79,8 @@ func TestLateRetryKeepsTimelyReleaseValid(t *testing.T) {
 			require.ErrorIs(t, err, io.EOF)
 			time.Sleep(time.Minute)
 		}
-		require.NoError(t, lock.applyReleaseReply(protocol.ReleaseReply{}))
+		_, err := lock.endReleaseAttempt(t.Context(), releaseAttempt{}, protocol.ReleaseReply{}, nil)
+		require.NoError(t, err)
 	})
 }
 
@@ -415,7 +410,6 @@ func TestRevokedLossIsClassified(t *testing.T) {
 	})
 }
 
-// Derived contexts end shortly after their lock. The marker must outlast them.
 func TestRevokedLockIsFreedAfterContextsEnd(t *testing.T) {
 	for name, learn := range map[string]func(t *testing.T, l *Lock) error{
 		"by Extend": func(t *testing.T, l *Lock) error { return l.Extend(t.Context(), time.Minute) },
@@ -426,17 +420,16 @@ func TestRevokedLockIsFreedAfterContextsEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				lock := r.acquire("a", time.Minute)
-				lock.contexts.add()
+				client, hook := r.ConnectWithFaultHook()
+				lock := r.acquireWith(r.lockerOn(client), "a", time.Minute)
 				_, err := r.lockerOn(r.Connect()).Revoke(t.Context(), "a")
 				require.NoError(t, err)
-				learned := make(chan error, 1)
-				go func() { learned <- learn(t, lock) }()
-				time.Sleep(time.Second)
-				require.ErrorIs(t, lock.Err(), ErrLost)
-				require.True(t, r.Exists("lock:a"))
-				lock.contexts.ended()
-				require.ErrorIs(t, <-learned, ErrNotHeld)
+				held, cancel := lock.Context(t.Context())
+				defer cancel()
+				causes := make(chan error, 1)
+				hook.Next(opRelease, 1, func() { causes <- context.Cause(held) }, false)
+				require.ErrorIs(t, learn(t, lock), ErrNotHeld)
+				require.ErrorIs(t, <-causes, ErrLost)
 				time.Sleep(time.Second)
 				require.False(t, r.Exists("lock:a"))
 			})

@@ -41,7 +41,7 @@ func (lk *Locker) Resume(ctx context.Context, name, token string, ttl time.Durat
 var (
 	errNoFence        = transport.Unexpected("no fence")
 	errResumedTooLate = fmt.Errorf("%w: its release may yet be executed", ErrReleased)
-	errTokenReplaced  = fmt.Errorf("%w: it was resumed with a new token", ErrLost)
+	errTokenReplaced  = &lossError{why: "it was resumed with a new token"}
 )
 
 // resume extends the lease of token and returns a new handle for it. It fails
@@ -57,23 +57,27 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	if !protocol.IsToken(token) {
 		return nil, fmt.Errorf("%w: malformed token", ErrNotHeld)
 	}
-	epoch, ok := a.lk.handles.BeginResume(token, a.TTL)
-	if !ok {
-		return nil, errResumedTooLate
-	}
-	a.claim.Adopt()
+	// The handle is listed before the check, so a release that the check misses
+	// finds the handle and ends it.
+	l := a.newHandle()
+	l.mu.Lock()
+	l.follow()
+	l.mu.Unlock()
 	a.lk.clocks.Begin()
 	defer func() {
 		a.lk.clocks.End()
-		if !a.lk.handles.EndResume(token, epoch) && lock != nil && !a.opts.newToken {
-			lock.endWith(ErrReleased)
-			lock.wakeWaiters()
-			lock, err = nil, errResumedTooLate
+		if lock != nil {
+			return
 		}
-		if lock == nil && a.opts.newToken {
+		l.apply(onDetach, nil)
+		if a.opts.newToken {
 			a.claim.Undo(ctx) // only this call knows the new token
 		}
 	}()
+	if a.lk.handles.Any(token, (*Lock).mayRelease) {
+		return nil, errResumedTooLate
+	}
+	a.claim.Adopt()
 
 	var reply protocol.ExtendReply
 	late := false // an earlier attempt may still reset the lease to the TTL
@@ -95,29 +99,25 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 		return nil, errNoFence
 	}
 	if a.opts.newToken {
-		for _, old := range a.lk.endHandles(token, nil, errTokenReplaced, EventLost) {
-			old.logLoss("redislock: lock lost", old.Err())
-		}
+		a.lk.loseAll(token, errTokenReplaced)
 	}
 	if lease.From(reply.Sent, a.TTL).Remaining(time.Now()) <= 0 {
 		return nil, backend.ErrLate
 	}
-	lock = a.lk.newLock(a, waitq.Grant{Fence: reply.Fence, Anchor: reply.Sent})
-	if late {
-		lock.term.MayBeCutTo(a.TTL)
+	if !l.start(a, waitq.Grant{Fence: reply.Fence, Anchor: reply.Sent}) {
+		return nil, errResumedTooLate
 	}
-	a.lk.noteHeld(lock)
-	return lock, nil
+	if late {
+		l.term.MayBeCutTo(a.TTL)
+	}
+	a.lk.noteHeld(l)
+	return l, nil
 }
 
 // releaseRevoked frees a revoked lock on behalf of its holder. If the lock was
 // detached, no other call would find the marker.
 func (a *acquisition) releaseRevoked(ctx context.Context, token string) {
-	ended := a.lk.endHandles(token, nil, errLostRevoked, EventRevoked)
-	for _, l := range ended {
-		l.logLoss("redislock: lock lost", l.Err())
-	}
-	if !a.lk.awaitStopped(token, ended) {
+	if !a.lk.endRevoked(token) {
 		return
 	}
 	claim := a.lk.backend.Claim(protocol.Spec{Keys: a.Keys, Token: protocol.NewToken(token), TTL: a.TTL})

@@ -175,7 +175,7 @@ func offlineLock(t *testing.T, lk *Locker) *Lock {
 	a, err := lk.newAcquisition(t.Context(), opAcquire, "a", time.Hour, acquireOptions{})
 	require.NoError(t, err)
 	lock := lk.newLock(a, waitq.Grant{Fence: 1, Anchor: time.Now()})
-	t.Cleanup(func() { lock.endWith(transport.ErrInterrupted) })
+	t.Cleanup(func() { lock.term.End(transport.ErrInterrupted) })
 	return lock
 }
 

@@ -92,8 +92,8 @@ func (l *Lock) holds(on backend.Backend, key string) bool {
 
 // lost ignores a loss that only the release found, which finish reports.
 func (l *Lock) lost() error {
-	if err := l.cause(); errors.Is(err, ErrLost) && !errors.Is(l.term.Err(), ErrReleased) {
-		return err
+	if l.cause() != nil && errors.Is(l.term.Err(), ErrLost) {
+		return l.term.Err()
 	}
 	return nil
 }
@@ -101,7 +101,8 @@ func (l *Lock) lost() error {
 func (l *Lock) finish(ctx context.Context, returned bool) error {
 	defer l.observed.leaveRelease(ctx, l.observed.enterRelease())
 	budget := l.finishBudget(ctx, returned)
-	err := l.awaitRelease(ctx, l.startFinalRelease(ctx), &budget)
+	l.disown()
+	err := l.awaitRelease(ctx, l.startRelease(ctx), &budget)
 	switch {
 	case err == nil:
 		l.awaitCleanup(ctx)

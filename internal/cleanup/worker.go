@@ -263,7 +263,7 @@ func (w *worker) conclude(a *attempt, now time.Time) {
 	switch {
 	case a.err == nil && current && a.last:
 		if cleaner.hooks.Ended != nil {
-			cleaner.hooks.Ended(task.Token.Text)
+			go cleaner.hooks.Ended(task.Token.Text)
 		}
 		cleaner.finish(task)
 		return

@@ -11,6 +11,8 @@ import (
 //
 // The methods are safe for concurrent use once Start has returned.
 type Term struct {
+	Ending
+
 	clocks *Clocks
 	check  func() // see Start
 
@@ -29,7 +31,6 @@ type Term struct {
 	floor     time.Duration // shortest TTL of any unconfirmed extension, or 0
 	renewErr  error         // why the last renewal failed
 	expiry    *time.Timer   // nil until expiry is within timerHorizon
-	end       endState
 }
 
 // timerHorizon is how close to expiry a lease must be to get its own timer.
@@ -68,14 +69,19 @@ func (t *Term) needsCheck(now time.Time) bool {
 	return t.expiry != nil || t.remainingAt(now) <= timerHorizon
 }
 
-// Retire stops the timer and the periodic checks of a term that has ended.
-func (t *Term) Retire() {
+// End ends the term with the given cause and stops its expiry checks. It
+// returns false if the term had already ended.
+func (t *Term) End(cause error) (first bool) {
+	if !t.Ending.End(cause) {
+		return false
+	}
 	t.clocks.unwatch(t)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
+	return true
 }
 
 func (t *Term) remaining() time.Duration { return t.remainingAt(t.clocks.now()) }
@@ -130,7 +136,7 @@ func (t *Term) confirm(sent time.Time, ttl time.Duration) {
 // resetTimer arms the timer if the lease expires within timerHorizon and stops
 // it otherwise.
 func (t *Term) resetTimer() {
-	if t.end.final() {
+	if t.Err() != nil {
 		return
 	}
 	switch left := t.remaining(); {
@@ -193,7 +199,7 @@ func (t *Term) Advance(d time.Duration) {
 func (t *Term) Extended(sent time.Time, ttl time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.end.cause != nil {
+	if t.Err() != nil {
 		return false
 	}
 	t.epoch++
@@ -228,7 +234,7 @@ func (t *Term) BeginRenewal() Renewal {
 func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.end.cause != nil || r.epoch != t.epoch {
+	if t.Err() != nil || r.epoch != t.epoch {
 		return
 	}
 	t.renewErr = err

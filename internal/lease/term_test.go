@@ -76,43 +76,6 @@ func TestTermEndsOnce(t *testing.T) {
 	require.Equal(t, errReleased, term.Err())
 }
 
-// A tentative end becomes final only when a caller observes it.
-func TestTentativeEnd(t *testing.T) {
-	for name, c := range map[string]struct {
-		before, between func(term *Term)
-		notDone, lost   error
-	}{
-		"unobserved":            {nil, nil, nil, errExpired},
-		"Err after MayEnd":      {nil, func(term *Term) { _ = term.Err() }, errReleased, errReleased},
-		"Context before MayEnd": {func(term *Term) { _ = term.Context() }, nil, errReleased, errReleased},
-		"Peek after MayEnd":     {nil, func(term *Term) { _, _ = term.Peek() }, nil, errExpired},
-		"Context after MayEnd":  {nil, func(term *Term) { _ = term.Context() }, errReleased, errReleased},
-		"MayEnd twice":          {nil, func(term *Term) { term.MayEnd(errExpired) }, nil, errExpired},
-		"DidNotEnd after End":   {func(term *Term) { term.End(errReleased) }, func(term *Term) { term.DidNotEnd() }, errReleased, errReleased},
-		"Err after End":         {func(term *Term) { term.End(errReleased) }, func(term *Term) { _ = term.Err() }, errReleased, errReleased},
-	} {
-		t.Run(name, func(t *testing.T) {
-			ready := func() *Term {
-				term := start(t, new(Clocks), time.Minute)
-				if c.before != nil {
-					c.before(term)
-				}
-				term.MayEnd(errReleased)
-				if c.between != nil {
-					c.between(term)
-				}
-				return term
-			}
-			term := ready()
-			term.DidNotEnd()
-			require.Equal(t, c.notDone, term.Err())
-			term = ready()
-			term.End(errExpired)
-			require.Equal(t, c.lost, term.Err())
-		})
-	}
-}
-
 // Advance moves the lease, its timer and the next renewal.
 func TestAdvanceAgesLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -33,7 +33,6 @@ var allowedImports = map[string][]string{
 	"deadline":  nil,
 	"glob":      nil,
 	"lease":     nil,
-	"registry":  nil,
 	"testhook":  nil,
 	"transport": nil,
 	"window":    {"deadline"},

@@ -434,12 +434,12 @@ func TestLostReleaseReplyDoesNotHideKnownLoss(t *testing.T) {
 func TestFailedReleaseCanBeRetried(t *testing.T) {
 	for name, fail := range map[string]struct {
 		begin, end func(r *fakeRedis)
-		held       bool // the handle stays valid, since no request can run late
+		held       bool // the handle stays valid, since no request was sent
 	}{
 		"refused":      {func(r *fakeRedis) { r.Net.Down(); time.Sleep(2 * time.Second) }, func(r *fakeRedis) { r.Net.Up() }, true},
 		"breaks":       {outages["refused"].begin, outages["refused"].end, true}, // before anything is written
 		"silent":       {outages["silent"].begin, outages["silent"].end, false},
-		"server error": {func(r *fakeRedis) { r.FailWith(func(string) string { return "MISCONF no" }) }, func(r *fakeRedis) { r.FailWith(nil) }, true},
+		"server error": {func(r *fakeRedis) { r.FailWith(func(string) string { return "MISCONF no" }) }, func(r *fakeRedis) { r.FailWith(nil) }, false},
 		"replies lost": {func(r *fakeRedis) { r.Net.Fail(opRelease, memnet.CutReply, transport.MaxAttempts) }, func(*fakeRedis) {}, false},
 	} {
 		t.Run(name, func(t *testing.T) {

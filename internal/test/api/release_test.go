@@ -30,7 +30,6 @@ func requireReleased(t *testing.T, r *fakeRedis, lock *redislock.Lock, contexts 
 	t.Helper()
 	require.True(t, isDone(lock))
 	requireFailure(t, lock.Err(), opHold, lock.Key(), redislock.ErrReleased)
-	synctest.Wait() // derived contexts end asynchronously
 	for _, ctx := range contexts {
 		require.Same(t, lock.Err(), context.Cause(ctx))
 	}
@@ -120,6 +119,28 @@ func TestHandleEndsWhenReleaseIsSent(t *testing.T) {
 	}
 }
 
+func TestRejectedReleaseEndsHandleWhoeverLooks(t *testing.T) {
+	for name, look := range map[string]func(*redislock.Lock){
+		"nobody": func(*redislock.Lock) {},
+		"Done":   func(l *redislock.Lock) { _ = l.Done() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				lock := r.acquire("a", time.Minute)
+				look(lock)
+				r.FailWith(func(string) string { return "BUSY Redis is busy running a script." })
+				require.ErrorContains(t, lock.Release(t.Context()), "BUSY")
+				require.Equal(t, transport.MaxAttempts, r.Requests(opRelease))
+				requireFailure(t, lock.Err(), opHold, "lock:a", redislock.ErrReleased)
+				requireReleased(t, r, lock)
+				r.FailWith(nil)
+				require.NoError(t, lock.Release(t.Context()))
+				require.False(t, r.Exists("lock:a"))
+			})
+		})
+	}
+}
+
 // Without a connection nothing can take effect later. The handle keeps the rest
 // of its lease but is no longer renewed.
 func TestUnsentReleaseKeepsLease(t *testing.T) {
@@ -170,7 +191,6 @@ func TestUnsentReleaseDoesNotHideLoss(t *testing.T) {
 func TestLostReplyAfterRejectedReleaseSucceeds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lock := r.acquire("a", time.Minute)
-		_ = lock.Done() // the first attempt now ends the handle for good
 		r.FailOnce(opRelease, "READONLY You can't write against a read only replica.")
 		r.Net.Fail(opRelease, memnet.Pass, 1)
 		r.Net.Fail(opRelease, memnet.CutReply, 1)

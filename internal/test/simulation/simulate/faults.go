@@ -25,7 +25,7 @@ var faults = []fault{
 		{"acquire.go", "failedAt := time.Now()\n\ta.claim.Undo(ctx)", "failedAt := time.Now()"},
 	}},
 	{"a handle stays valid after its release was sent", "hot,single", []patch{
-		{"release.go", "l.term.MayEnd(ErrReleased)", ""},
+		{"release.go", "(*Lock)(h).releaseSent()", ""},
 	}},
 	{"a pushed lease counts from its arrival", "flaky,single", []patch{
 		{"internal/waitq/grant.go", "arrived.Add(-age)", "arrived.Add(0 * age)"},
@@ -67,16 +67,13 @@ var faults = []fault{
 		{"acquire.go", "a.awaitWithdrawal(failedAt)", "_ = failedAt"},
 	}},
 	{"a release treats a slow reply as a lost one", "operator,single", []patch{
-		{"release.go", "type releaseAttempt struct {", "type releaseAttempt struct {\nsent time.Time"},
-		{"release.go", "a.inTime = ", "a.sent = time.Now()\na.inTime = "},
-		{"release.go", "return true, l.applyReleaseReply(", `l.sentInTime = l.sentInTime || a.inTime && time.Since(a.sent) > 15*time.Millisecond
-			return true, l.applyReleaseReply(`},
+		{"release.go", "if maybeExecuted &&", "if (maybeExecuted || time.Since(a.at) > 15*time.Millisecond) &&"},
 	}},
 	{"the watchdog's backoff ignores the time left", "outage", []patch{
 		{"watchdog.go", "left/4", "left+time.Hour"},
 	}},
 	{"Revoke frees the name while the function still runs", "operator,single", []patch{
-		{"inspect.go", "lk.handles.Pinned(token)", "false"},
+		{"inspect.go", "return l.pinned", "return false"},
 	}},
 	{"one dropped reply costs the first waiter its place", "order", []patch{
 		{"internal/waitq/failure.go", "callerSpecific && w.unbatched", "callerSpecific\nq.failures.healthy = w.next"},
