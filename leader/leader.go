@@ -12,22 +12,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/access"
+	"github.com/redislock/redislock/internal/standby"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // ErrNotLeader is returned by [Election.IsLeader] outside a term.
 var ErrNotLeader = errors.New("leader: not the leader")
 
-// The pause between campaigns doubles while they fail.
-const (
-	minPause = 10 * time.Millisecond
-	maxPause = 500 * time.Millisecond
-)
+// shortTerm is the length below which a term counts as a failed campaign.
+// Otherwise candidates whose lead returns at once would pass the lock around
+// hundreds of times a second.
+const shortTerm = time.Second
 
 // An Election campaigns on behalf of one candidate. Create it with [New]. It
 // is safe for concurrent use.
@@ -54,7 +55,8 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 	if locker == nil {
 		panic("leader: New(nil): a Locker is needed")
 	}
-	return &Election{locker: locker, name: name, ttl: ttl, opts: slices.Clone(opts)}
+	opts = append(slices.Clip(opts), access.ForTerm.(redislock.AcquireOption))
+	return &Election{locker: locker, name: name, ttl: ttl, opts: opts}
 }
 
 // Run campaigns until ctx ends, and then returns ctx.Err(). It calls lead each
@@ -64,62 +66,72 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 // of every earlier term.
 //
 // Run campaigns again after an outage, a lost term, or a lead that returned nil.
-// Failed campaigns are reported to the Locker's observer. Run stops at an error
-// that waiting cannot fix, such as an invalid argument, a shared lock, a missing
-// permission or a closed client. It also returns an error that lead returned
-// during a valid term, joined with ctx.Err() if ctx has ended.
+// The pause before that grows while campaigns fail or terms are very short. The
+// Locker's logger gets one warning for each series of failed campaigns.
+//
+// Run stops at an error that waiting cannot fix, such as an invalid argument, a
+// shared lock, a missing permission or a closed client. Rejected credentials
+// stop it only if they have not worked since the call. Run also returns an error
+// that lead returned during a valid term, joined with ctx.Err() if ctx has ended.
 //
 // Run panics if lead is nil.
 func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term int64) error) error {
 	if lead == nil {
 		panic("leader: Run(nil): a function is needed")
 	}
-	if e.shared(ctx) {
+	host := standby.NewHost(e.locker, e.name, e.ttl, e.opts)
+	if host.Shared {
 		return fmt.Errorf("leader: %w: a shared lock would elect several leaders", errors.ErrUnsupported)
 	}
-	for pause := minPause; ctx.Err() == nil; pause = min(2*pause, maxPause) {
-		elected, err := e.campaign(ctx, lead)
+	defer host.Log.Wait(ctx)
+	var backoff transport.Backoff
+	for ctx.Err() == nil {
+		led, err := e.campaign(ctx, host, lead)
 		if err != nil {
 			return withContextError(ctx, err)
 		}
-		if elected {
-			pause = minPause
+		if led >= shortTerm {
+			backoff = transport.Backoff{}
 		}
-		select {
-		case <-time.After(pause/2 + rand.N(pause/2)):
-		case <-ctx.Done():
-		}
+		transport.Sleep(ctx, backoff.Next())
 	}
 	return ctx.Err()
 }
 
-// shared reports whether the options, or the Locker's defaults, ask for a shared
-// lock. Options are opaque, so it probes with Once, which rejects a shared lock
-// first and the zero tick next. Either way, nothing is sent to Redis.
-func (e *Election) shared(ctx context.Context) bool {
-	nop := func(context.Context, *redislock.Lock) error { return nil }
-	_, err := e.locker.Once(ctx, e.name, time.Time{}, e.ttl, nop, e.opts...)
-	return errors.Is(err, errors.ErrUnsupported)
-}
-
-// campaign waits for one term and serves it. It returns only errors that end
-// Run.
-func (e *Election) campaign(ctx context.Context, lead func(context.Context, int64) error) (elected bool, _ error) {
+// campaign waits for one term, serves it and returns its length. It returns only
+// errors that end Run.
+func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(context.Context, int64) error) (led time.Duration, _ error) {
+	elected := false
 	var leadErr error // kept apart, since it may describe another lock
 	err := e.locker.WithLock(ctx, e.name, e.ttl, func(ctx context.Context, lock *redislock.Lock) error {
-		t := &term{ctx, lock}
+		t, began := &term{ctx, lock}, time.Now()
 		e.current.Store(t)
 		defer e.current.CompareAndSwap(t, nil)
-		elected, leadErr = true, lead(ctx, lock.Fence())
+		leadErr = lead(ctx, lock.Fence())
+		elected, led = true, time.Since(began)
 		return nil
 	}, e.opts...)
 	switch {
-	case !elected && isPermanent(err):
-		return false, err
-	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
-		return elected, nil
+	case elected, errors.Is(err, redislock.ErrNotAcquired):
+		host.Served()
+	case ctx.Err() == nil:
+		return 0, host.Failed("redislock: a campaign fails; trying again", err)
 	}
-	return elected, leadErr
+	if errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld) {
+		return led, nil
+	}
+	return led, leadErr
+}
+
+// withContextError makes err match ctx.Err() if ctx has ended.
+func withContextError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() == nil:
+		return err
+	case errors.Is(err, ctx.Err()), errors.Is(err, context.Cause(ctx)):
+		return ctx.Err()
+	}
+	return fmt.Errorf("%w; %w", err, ctx.Err())
 }
 
 // IsLeader returns nil during a term of this candidate, and [ErrNotLeader]

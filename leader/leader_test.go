@@ -3,10 +3,13 @@ package leader_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -107,6 +110,83 @@ func TestRunSurvivesOutagesAndLosses(t *testing.T) {
 		r.Del("lock:a")
 		c.result <- errLead // before the loss is noticed
 		c.awaitTerm(t)
+	})
+}
+
+func TestRunWarnsOncePerSeriesOfFailures(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		r.Net.Down()
+		c := start(t, redislock.New(r.Client, redislock.WithLogger(slog.New(r.Log))))
+		for series := 1; series <= 2; series++ {
+			time.Sleep(5 * ttl)
+			require.Len(t, r.Logged("WARN redislock: a campaign fails; trying again key=lock:a error="), series)
+			r.Net.Up()
+			c.awaitTerm(t)
+			r.Net.Down()
+		}
+	})
+}
+
+func TestRunIsSilentWhileAnotherLeads(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		start(t, redislock.New(r.Client))
+		for _, wait := range []time.Duration{0, time.Second, time.Hour} {
+			c := start(t, redislock.New(r.Connect(), redislock.WithLogger(slog.New(r.Log))), redislock.WithWait(wait))
+			time.Sleep(ttl)
+			c.stop()
+			require.Equal(t, context.Canceled, <-c.done)
+		}
+		require.Empty(t, r.Logged(""))
+	})
+}
+
+func TestOnlyCredentialsThatHaveWorkedAreRetried(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		join := func(opts ...redislock.AcquireOption) *candidate {
+			return start(t, redislock.New(r.Connect(func(o *redis.Options) { o.Password = "secret" })), opts...)
+		}
+		r.RequirePassword("secret")
+		first, polling := join(), join(redislock.WithWait(0))
+		first.awaitTerm(t)
+		r.RequirePassword("other")
+		r.Net.Cut()
+		require.ErrorContains(t, <-join().done, "WRONGPASS")
+
+		time.Sleep(2 * ttl)
+		require.Empty(t, polling.done)
+		polling.stop()
+		r.RequirePassword("secret")
+		first.awaitTerm(t)
+	})
+}
+
+func TestPauseGrowsAfterShortTerms(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		var terms atomic.Int32
+		fakeredis.Concurrently(3, func(int) {
+			_ = leader.New(redislock.New(r.Connect()), "a", ttl).Run(ctx, func(context.Context, int64) error { terms.Add(1); return nil })
+		})
+		require.InDelta(t, 55, terms.Load(), 25)
+
+		c := start(t, redislock.New(r.Client))
+		for range 10 {
+			c.awaitTerm(t)
+			c.result <- nil
+		}
+		c.awaitTerm(t)
+		time.Sleep(ttl)
+		c.result <- nil
+		require.LessOrEqual(t, fakeredis.Elapsed(func() { c.awaitTerm(t) }), 10*time.Millisecond, "a real term resets the pause")
+	})
+}
+
+func TestEventsMarkTerms(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		events := make(chan redislock.Event, 10)
+		start(t, redislock.New(r.Client, redislock.WithObserver(func(_ context.Context, e redislock.Event) { events <- e })))
+		require.Equal(t, redislock.PurposeTerm, (<-events).Purpose)
 	})
 }
 

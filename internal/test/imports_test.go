@@ -29,6 +29,7 @@ var allowedImports = map[string][]string{
 	"diagnose":  {"protocol", "transport"},
 	"protocol":  {"transport"},
 	"dispatch":  {"deadline"},
+	"standby":   {module, "access", "transport"},
 	"access":    {"dispatch"},
 	"deadline":  nil,
 	"glob":      nil,

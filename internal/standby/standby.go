@@ -1,0 +1,61 @@
+// Package standby holds what packages leader and schedule share. Their hosts
+// compete for one lock for the life of the process, so they must decide which
+// failures to outlast, and report those without flooding the log.
+package standby
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/access"
+	"github.com/redislock/redislock/internal/transport"
+)
+
+// A Host follows the results of one loop's requests for a lock. It is not safe
+// for concurrent use.
+type Host struct {
+	access.Settings
+
+	admitted bool // Redis has accepted the credentials
+	failing  bool // the current series of failures has been logged
+}
+
+// NewHost returns a Host that calls WithLock or Once with these arguments.
+func NewHost(locker *redislock.Locker, name string, ttl time.Duration, opts []redislock.AcquireOption) *Host {
+	return &Host{Settings: access.SettingsOf(locker, name, ttl, opts)}
+}
+
+// Served records that Redis answered a request, whoever holds the lock.
+func (h *Host) Served() { h.admitted, h.failing = true, false }
+
+// Failed records that a request failed with err. It returns err if waiting
+// cannot fix that. Otherwise it logs warning, once for each series of failures.
+func (h *Host) Failed(warning string, err error) error {
+	if h.isPermanent(err) {
+		return err
+	}
+	if !h.failing {
+		h.Log.Warn(warning, "key", h.Key, "error", err)
+	}
+	h.failing = true
+	return nil
+}
+
+var callerErrors = []error{
+	redislock.ErrInvalidName, redislock.ErrInvalidTTL, redislock.ErrInvalidMetadata,
+	redislock.ErrDeadlock, errors.ErrUnsupported,
+}
+
+func (h *Host) isPermanent(err error) bool {
+	if slices.ContainsFunc(callerErrors, func(target error) bool { return errors.Is(err, target) }) {
+		return true
+	}
+	// Redis restarts, and its ACL user is created a moment later. If every host
+	// gave up in between, none would be left.
+	if h.admitted && transport.IsRejected(err) {
+		return false
+	}
+	return transport.Classify(err).Has(transport.Permanent)
+}
