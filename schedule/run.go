@@ -1,0 +1,190 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/standby"
+	"github.com/redislock/redislock/internal/transport"
+)
+
+// Run calls job for each tick of s that comes after the call, unless another
+// host completes it. It blocks until ctx ends, and then returns ctx.Err(). It
+// returns nil once s has no more ticks.
+//
+// Each tick goes through [redislock.Locker.Once] with name, ttl and opts. ttl is
+// the time for which a crash can delay a takeover, and does not limit the job.
+// job gets the scheduled time, never a reading of the clock. Returning nil
+// completes the tick, so job must return an error if it stops early. Its context
+// ends when ctx does or the lock is lost. A host does not repeat a job that has
+// failed; it leaves the tick to the others.
+//
+// A host handles one tick at a time. It waits for the lock, or for Redis to
+// recover, until the next tick is due. [redislock.WithWait] shortens the wait for
+// a held lock. After a delay, the host goes on with the newest tick that is due
+// and drops the older ones. A running job is never interrupted for being late.
+//
+// Failed jobs, outages and dropped ticks go to the Locker's logger, and Run
+// carries on. It stops at an error that waiting cannot fix, such as an invalid
+// argument, a shared lock, a missing permission or a closed client. Run tries the
+// credentials when it starts, and their rejection stops it only if they have not
+// worked since.
+//
+// Run rejects a schedule that is nil, does not advance, or counts from its caller
+// like "@every 5m"; use [Every] for that. It panics if locker or job is nil. If
+// job panics, Run releases the lock and passes the panic on.
+func Run(ctx context.Context, locker *redislock.Locker, name string, s Schedule, ttl time.Duration,
+	job func(ctx context.Context, tick time.Time, lock *redislock.Lock) error, opts ...redislock.AcquireOption) error {
+	if locker == nil || job == nil {
+		panic("schedule: Run(nil): a Locker and a job are needed")
+	}
+	r := runner{locker: locker, name: name, schedule: s, ttl: ttl, job: job, opts: opts, clock: time.Now}
+	return r.run(ctx)
+}
+
+// A runner is one call of Run.
+type runner struct {
+	locker   *redislock.Locker
+	name     string
+	schedule Schedule
+	ttl      time.Duration
+	job      func(context.Context, time.Time, *redislock.Lock) error
+	opts     []redislock.AcquireOption
+	clock    func() time.Time
+
+	host   *standby.Host
+	behind bool // the current series of dropped ticks has been logged
+}
+
+// now reads the wall clock alone, since ticks are times of day.
+func (r *runner) now() time.Time { return r.clock().Round(0) }
+
+func (r *runner) run(ctx context.Context) error {
+	r.host = standby.NewHost(r.locker, r.name, r.ttl, r.opts)
+	if r.host.Shared {
+		return fmt.Errorf("schedule: %w: a shared lock would let several hosts run a tick", errors.ErrUnsupported)
+	}
+	if r.host.Invalid != nil {
+		return r.host.Invalid
+	}
+	tick, err := firstTick(r.schedule, r.now())
+	if err != nil || tick.IsZero() {
+		return err
+	}
+	defer r.host.Log.Wait(ctx)
+	for err = r.greet(ctx, tick); err == nil && ctx.Err() == nil && !tick.IsZero(); {
+		tick, err = r.step(ctx, tick)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// greet contacts Redis ahead of the first tick, which may be a month away. A
+// wrong password then shows at once, and a right one is known to have worked.
+func (r *runner) greet(ctx context.Context, first time.Time) error {
+	return r.retry(ctx, first, func() error {
+		if _, err := r.locker.Inspect(ctx, r.name); transport.IsOutage(err) {
+			return err
+		}
+		return nil // other errors may concern Inspect alone
+	})
+}
+
+// clockCheck is the longest sleep. Timers do not follow the wall clock when it is
+// set, and may stop while the machine is suspended.
+const clockCheck = time.Minute
+
+// step sleeps toward tick, or runs the newest tick if that one is due. It returns
+// the tick to go on with.
+func (r *runner) step(ctx context.Context, tick time.Time) (next time.Time, err error) {
+	now := r.now()
+	if now.Before(tick) {
+		// Usually next is tick. It is earlier if the clock has been set back, and
+		// a clock that was a year ahead must not leave the host asleep for a year.
+		if next, err = tickAfter(r.schedule, now); err == nil {
+			transport.Sleep(ctx, min(next.Sub(now), clockCheck))
+		}
+		return next, err
+	}
+	newest, next, err := newestDue(r.schedule, tick, now)
+	if err != nil {
+		return next, err
+	}
+	if newest.After(tick) {
+		r.fellBehind(tick)
+	}
+	return next, r.runTick(ctx, newest, next)
+}
+
+// runTick calls Once for tick, unless next is due before it gets the lock.
+func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
+	job := func(ctx context.Context, lock *redislock.Lock) error { return r.job(ctx, tick, lock) }
+	return r.retry(ctx, next, func() error {
+		wait := redislock.WithWait(min(r.host.Wait, r.until(next)))
+		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), wait)...)
+		refused := !ran && errors.Is(err, redislock.ErrNotAcquired)
+		switch {
+		case ran && err != nil && !isShutdown(ctx, err):
+			r.host.Log.Warn("redislock: a scheduled job failed", "key", r.host.Key, "tick", tick, "error", err)
+		case !ran && !refused && errors.Is(err, redislock.ErrNotRun):
+			return err
+		}
+		if r.until(next) > 0 {
+			r.behind = false
+		} else if refused {
+			r.fellBehind(tick)
+		}
+		return nil
+	})
+}
+
+// retry calls request until it succeeds or limit is due. It returns only errors
+// that end Run.
+func (r *runner) retry(ctx context.Context, limit time.Time, request func() error) error {
+	var backoff transport.Backoff
+	for {
+		err := request()
+		if err == nil {
+			r.host.Served()
+			return nil
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := r.host.Failed("redislock: a scheduled job cannot start; trying again", err); err != nil {
+			return err
+		}
+		transport.Sleep(ctx, min(backoff.Next(), r.until(limit)))
+		if r.until(limit) <= 0 {
+			return nil
+		}
+	}
+}
+
+// until returns the time until tick is due. The zero time never is.
+func (r *runner) until(tick time.Time) time.Duration {
+	if tick.IsZero() {
+		return math.MaxInt64
+	}
+	return tick.Sub(r.now())
+}
+
+// fellBehind logs that this host has dropped tick, once for each series.
+func (r *runner) fellBehind(tick time.Time) {
+	if !r.behind {
+		r.host.Log.Warn("redislock: a scheduled job is behind; going on with the newest tick", "key", r.host.Key, "tick", tick)
+	}
+	r.behind = true
+}
+
+// isShutdown reports whether a job returned err because ctx has ended.
+func isShutdown(ctx context.Context, err error) bool {
+	return ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)))
+}
