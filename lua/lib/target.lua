@@ -19,14 +19,25 @@ if since and seen and tonumber(since) <= tonumber(seen) then
   target, tokens = 'shared:' .. since, KEYS[4] and redis.pcall('ZRANGE', KEYS[4], -1000, -1) or {}
 end
 
+-- Reports whether id has the form of an inbox's: 12 characters of base64url, or 14
+-- of base32 in release 6e5f13f. With an empty prefix, "inbox:alice" may well be a
+-- channel of the application, whose subscribers must not see a token.
+local function is_inbox(id)
+  return #id == 12 and string.find(id, '^[%w_%-]+$') or #id == 14 and string.find(id, '^[A-Z2-7]+$')
+end
+
 -- Prompts the holders to renew, and so to notice. Waiters in their processes may
 -- be relying on the release without being queued. The holders' inboxes are not
 -- known, so every inbox gets the message.
 local function notify_holders()
   local prefix = string.sub(KEYS[1], -prefix_length - name_length, -name_length - 1)
   local pattern = string.gsub(prefix, '[%*%?%[%]\\]', '\\%0') .. 'inbox:*'
-  for n, channel in ipairs(redis.pcall('PUBSUB', 'CHANNELS', pattern)) do
-    if #tokens == 0 or n * #tokens > 10000 then break end
-    for _, token in ipairs(tokens) do redis.pcall('PUBLISH', channel, token .. ' 0 0') end
+  local budget = 10000
+  for _, channel in ipairs(redis.pcall('PUBSUB', 'CHANNELS', pattern)) do
+    if budget < #tokens then break end
+    if is_inbox(string.sub(channel, #prefix + #'inbox:' + 1)) then
+      budget = budget - #tokens
+      for _, token in ipairs(tokens) do redis.pcall('PUBLISH', channel, token .. ' 0 0') end
+    end
   end
 end
