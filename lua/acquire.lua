@@ -67,6 +67,11 @@ local function wait()
   return is_live(parse_ticket(ticket)) and enqueue(ticket, past and place or now(), lifetime)
 end
 
+-- The second wording is Dragonfly's.
+local function out_of_memory(reply)
+  return string.find(reply.err, 'OOM', 1, true) or string.find(reply.err, 'Out of memory', 1, true)
+end
+
 local function refusal(holder, fence, queued, retry)
   local left, description = describe(holder, fence)
   return '0 ' .. (retry or left) .. at .. (queued and ' 1 ' or ' 0 ') .. description
@@ -102,7 +107,7 @@ local current, record = redis.pcall('GET', KEYS[1]), redis.pcall('GET', KEYS[2])
 if failed(record) then return refused('GET', record) end
 if failed(current) then return refused('GET', current) end
 -- Without memory for a new lock, a held one can still be confirmed or waited for.
-if failed(set) and not (current and string.find(set.err, 'OOM', 1, true)) then return refused('SET', set) end
+if failed(set) and not (current and out_of_memory(set)) then return refused('SET', set) end
 current = current or ''
 
 -- A repeated request never shortens the lease, since it may arrive after an

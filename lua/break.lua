@@ -2,12 +2,12 @@
 -- queue.
 
 -- include: target
--- include: serve
+-- include: pass
 
 if current ~= target and current ~= 'kept:' .. target and current ~= 'revoked:' .. target then
   return not_held('0')
 end
 if since and KEYS[4] then redis.call('DEL', KEYS[4], KEYS[5]) end
-if not (KEYS[3] and serve(0, retention)) then redis.call('DEL', KEYS[1]) end
+pass_on(retention)
 notify_holders()
 return '1'

@@ -28,7 +28,7 @@ if plain and owns(current, token) and redis.pcall('EXISTS', KEYS[3]) == 0 then
   return 1
 end
 
--- include: absent
+-- include: evidence
 -- include: standing
 -- include: serve
 
@@ -59,7 +59,7 @@ if since and KEYS[4] then
   if allowed and holders > 0 and not revoked then serve(holders, retention) end
   if state and holders ~= 0 then return found end
 end
-if not state then return not_held('0') end
+if not state then return not_found(current) end
 
 -- An expired holder may have been a frozen waiter, with others behind it. Free the
 -- lock and wake the waiters, so that they register again (roll.lua). As after any

@@ -105,5 +105,6 @@ func LeftBy(c *transport.Call) (something bool, reply AcquireReply) {
 		r, err := ParseVote(c.Reply)
 		return err != nil || r.Acquired || r.Queued || r.Revoked, r.AcquireReply
 	}
-	return c.Reply != "0", AcquireReply{}
+	code, _, _ := strings.Cut(c.Reply, " ")
+	return code != codeNotHeld, AcquireReply{}
 }

@@ -77,7 +77,7 @@ func ParseExtend(reply string) (ExtendReply, error) {
 		return ExtendReply{Free: true, Record: record}, nil
 	}
 	switch reply {
-	case transport.ReplyDone:
+	case codeDone, transport.ReplyDone:
 		return ExtendReply{Held: true}, nil
 	case "0":
 		return ExtendReply{}, nil

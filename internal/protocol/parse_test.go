@@ -74,17 +74,21 @@ func TestParseExtend(t *testing.T) {
 		"0":                 {},
 		"0 1 7":             {Free: true, Record: "7"},
 		"0 2":               {Revoked: true},
-	}, "", "1", "1 x", "3 7")
+	}, "", "2", "1 x", "3 7")
 }
 
 func TestParseRelease(t *testing.T) {
 	checkParser(t, ParseRelease, map[string]ReleaseReply{
 		"0":              {},
+		"0 5 7 1":        {Server: 5, LastFence: 7, Exclusive: true},
+		"0 5 0 0":        {Server: 5},
+		"1":              {Found: true},
 		"2":              {Revoked: true},
+		"3":              {Found: true, Repeated: true},
 		"1 1 7 5 2":      {Found: true, Next: NextGranted, Fence: 7, Server: 5, Holders: 2},
 		"1 2 9 5 7  pod": {Found: true, Next: NextQueued, Left: 9 * time.Millisecond, Server: 5, Fence: 7, Value: " pod"},
 		"2 3 9 5 7 ":     {Revoked: true, Next: NextPassed, Left: 9 * time.Millisecond, Server: 5, Fence: 7},
-	}, "", "1", "1 1 0", "1 2 9 5", "3 1 7 5")
+	}, "", "0 5", "0 5 7 x", "1 ", "1 1 0", "1 2 9 5", "4 1 7 5")
 }
 
 func TestParseDone(t *testing.T) {
@@ -142,6 +146,7 @@ func TestLeftBy(t *testing.T) {
 		{"acquire", "", errors.New("OOM"), false},
 		{"release", "1 1 7 5", nil, true},
 		{"release", "0", nil, false},
+		{"release", "0 5 7 1", nil, false},
 	} {
 		request := transport.Request{Script: &transport.Script{Name: c.script}}
 		left, _ := LeftBy(&transport.Call{Request: request, Reply: c.reply, Err: c.err})
@@ -189,7 +194,7 @@ func FuzzReplies(f *testing.F) {
 		e, err := ParseExtend(reply)
 		require.True(t, !e.Held || err == nil && (n == 1 || n == 2 && e.Shared || reply == transport.ReplyDone))
 		r, err := ParseRelease(reply)
-		require.True(t, !r.Found || err == nil && (n == 1 || reply == transport.ReplyDone))
+		require.True(t, !r.Found || err == nil && (n == 1 || n == 3 || reply == transport.ReplyDone))
 		require.True(t, err == nil || r == ReleaseReply{})
 		require.True(t, r.Next != NextGranted || r.Fence > 0, "a lock without a fence")
 		if words := strings.SplitN(reply, " ", 3); len(words) == 3 {

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redislock/redislock/internal/transport"
@@ -77,6 +78,14 @@ type ReleaseReply struct {
 	Revoked bool      // the token's lock was revoked, and its marker kept the name
 	Lost    bool      // the backend knows that no earlier attempt found the token
 
+	// Repeated reports that an earlier request had begun the minimum hold.
+	Repeated bool
+
+	// These describe the name if the token was neither found nor revoked. They and
+	// Server are zero if the server withheld them.
+	LastFence int64 // the last fence that was minted
+	Exclusive bool  // the name is taken, and not by shared holders
+
 	Next    Next
 	Fence   int64         // the new holder's, or 0
 	Holders int           // shared holders after a grant to a shared successor
@@ -84,21 +93,30 @@ type ReleaseReply struct {
 	Value   string        // that holder's value without the token
 }
 
-// ParseRelease parses the reply of release.lua.
+// ParseRelease parses the reply of release.lua and keep.lua.
 func ParseRelease(reply string) (ReleaseReply, error) {
-	switch reply {
-	case transport.ReplyDone:
-		return ReleaseReply{Found: true}, nil
-	case "2":
-		return ReleaseReply{Revoked: true}, nil
-	case "0":
-		return ReleaseReply{}, nil
+	code, details, detailed := strings.Cut(reply, " ")
+	var r ReleaseReply
+	switch code {
+	case codeNotHeld:
+		return parseNotFound(reply)
+	case codeDone, transport.ReplyDone:
+		r.Found = true
+	case codeAlreadyKept:
+		r.Found, r.Repeated = true, true
+	case codeRevoked:
+		r.Revoked = true
+	default:
+		return ReleaseReply{}, transport.Unexpected(reply)
+	}
+	if !detailed {
+		return r, nil
 	}
 	var n [3]int64
-	rest, err := leading(reply, n[:2])
-	r := ReleaseReply{Found: n[0] == 1, Revoked: n[0] == 2, Next: Next(n[1])}
+	rest, err := leading(details, n[:1])
+	r.Next = Next(n[0])
 	switch {
-	case err != nil || !r.Found && !r.Revoked:
+	case err != nil:
 	case r.Next == NextGranted:
 		if grant, _ := ParseAcquire(rest); grant.Acquired {
 			r.Fence, r.Server, r.Holders = grant.Fence, grant.Server, grant.Holders
@@ -111,4 +129,13 @@ func ParseRelease(reply string) (ReleaseReply, error) {
 		}
 	}
 	return ReleaseReply{}, transport.Unexpected(reply)
+}
+
+// parseNotFound parses the reply that lua/lib/evidence.lua describes.
+func parseNotFound(reply string) (ReleaseReply, error) {
+	var n [4]int64
+	if count, err := integers(reply, n[:]); err != nil || count != 1 && count != len(n) {
+		return ReleaseReply{}, transport.Unexpected(reply)
+	}
+	return ReleaseReply{Server: n[1], LastFence: n[2], Exclusive: n[3] == 1}, nil
 }

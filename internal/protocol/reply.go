@@ -7,12 +7,26 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
+// The codes that replies start with; see lua/lib/reply.lua.
+const (
+	codeNotHeld     = "0"
+	codeDone        = "1"
+	codeRevoked     = "2"
+	codeAlreadyKept = "3"
+)
+
+// tagLength is how many bytes of its token a reply starts with.
+const tagLength = 8
+
+// tagOf returns the start of the replies to a request about token.
+func tagOf(token string) string { return token[:min(len(token), tagLength)] }
+
 // ParseDone parses a reply that only says whether the script took effect.
 func ParseDone(reply string) (done bool, err error) {
-	if reply != "0" && reply != "1" {
+	if reply != codeNotHeld && reply != codeDone {
 		return false, transport.Unexpected(reply)
 	}
-	return reply == "1", nil
+	return reply == codeDone, nil
 }
 
 // counted parses space-separated strings of the form "length string".

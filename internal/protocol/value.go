@@ -15,6 +15,9 @@ type Token struct {
 // NewToken returns the token with the given text.
 func NewToken(text string) Token { return Token{Text: text, arg: text} }
 
+// Tag returns what the replies to a request about t start with.
+func (t Token) Tag() string { return tagOf(t.Text) }
+
 // Prefixes of the markers that keep a name taken. See lua/lib/value.lua.
 const (
 	KeptMarker    = "kept:"

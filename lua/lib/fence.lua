@@ -2,7 +2,7 @@
 
 -- Returns the last fence that was minted, or nil.
 local function last_fence()
-  return fence_in(redis.call('GET', KEYS[2]))
+  return KEYS[2] and fence_in(redis.call('GET', KEYS[2]))
 end
 
 -- Makes the record live for at least retention ms.

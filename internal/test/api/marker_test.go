@@ -63,11 +63,11 @@ func TestScriptsDoNotMistakeMarkerForToken(t *testing.T) {
 		"extend":                 {fakeredis.Scripts["extend"], 2, []any{600000, 60000, "set"}, "^0$"},
 		"renewal":                {fakeredis.Scripts["extend"], 2, []any{600000, 60000, "grow"}, "^0$"},
 		"extend, lock key only":  {fakeredis.Scripts["extend"], 1, []any{600000, 60000, "set"}, "^0$"},
-		"release":                {fakeredis.Scripts["release"], 3, []any{60000}, "^0$"},
-		"release with successor": {fakeredis.Scripts["release"], 3, []any{60000, "", next, 60000}, "^0$"},
-		"release, lock key only": {fakeredis.Scripts["release"], 1, []any{60000, "ticket", next, 60000}, "^0$"},
-		"keep":                   {fakeredis.Scripts["keep"], 3, []any{60000, "1 60000000"}, "^0$"},
-		"keep, lock key only":    {fakeredis.Scripts["keep"], 1, []any{60000, "1 60000000"}, "^0$"},
+		"release":                {fakeredis.Scripts["release"], 3, []any{60000}, `^0 \d+ [05] 1$`},
+		"release with successor": {fakeredis.Scripts["release"], 3, []any{60000, "", next, 60000}, `^0 \d+ [05] 1$`},
+		"release, lock key only": {fakeredis.Scripts["release"], 1, []any{60000, "ticket", next, 60000}, `^0 \d+ [05] 1$`},
+		"keep":                   {fakeredis.Scripts["keep"], 3, []any{60000, "1 60000000"}, `^0 \d+ [05] 1$`},
+		"keep, lock key only":    {fakeredis.Scripts["keep"], 1, []any{60000, "1 60000000"}, `^0 \d+ [05] 1$`},
 		"raise":                  {fakeredis.Scripts["quorum/raise"], 2, []any{"9000000000000000", 60000}, "^0$"},
 		"retake":                 {fakeredis.Scripts["quorum/retake"], 7, []any{"tok m", 60000, 60000, "9000000000000000", "5", 0, 100}, "^0$"},
 		"handback":               {fakeredis.Scripts["quorum/handback"], 7, []any{"9000000000000000", "", "", 0, 60000, 100}, "^0$"},
@@ -84,7 +84,7 @@ func TestScriptsDoNotMistakeMarkerForToken(t *testing.T) {
 					keys := []string{"lock:a", "{lock:a}:fence", "{lock:a}:queue", "leases", "holders", "waiters", "turn"}[:s.keys]
 					reply, err := r.Admin.Eval(t.Context(), s.script.Source, keys, append([]any{token}, s.args...)...).Result()
 					require.NoError(t, err)
-					require.Regexp(t, s.want, fmt.Sprint(reply))
+					require.Regexp(t, s.want, strings.TrimPrefix(fmt.Sprint(reply), token+" "))
 					require.Equal(t, value, r.Value("lock:a"))
 					require.Equal(t, m.left, r.TTL("lock:a"))
 					require.Equal(t, "5", r.Value("{lock:a}:fence"))

@@ -16,7 +16,6 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/memnet"
-	"github.com/redislock/redislock/internal/transport"
 )
 
 // requireKept checks that a minimum hold keeps the name "a" taken for left.
@@ -573,108 +572,6 @@ func TestEarlyReleaseKeepsNameForMinHold(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestKeepScript(t *testing.T) {
-	const lock, fence, queue = "lock:a", "{lock:a}:fence", "{lock:a}:queue"
-	inBubbleEach := func(name string, test func(t *testing.T, r *fakeRedis, run func(args ...any) string)) {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				run := func(args ...any) string {
-					reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["keep"].Source, []string{lock, fence, queue}, args...).Result()
-					require.NoError(t, err)
-					return fmt.Sprint(reply)
-				}
-				require.NoError(t, r.Admin.Set(t.Context(), lock, "tok some one", time.Hour).Err())
-				require.NoError(t, r.Admin.Set(t.Context(), fence, "5", time.Second).Err())
-				test(t, r, run)
-			})
-		})
-	}
-	now := func() int64 { return time.Now().UnixMicro() }
-	hold := func(passed, minHold time.Duration) string {
-		return fmt.Sprint(now()-passed.Microseconds(), minHold.Microseconds())
-	}
-
-	inBubbleEach("idempotent", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		for range 2 {
-			require.Equal(t, "1", run("tok", 1000, hold(time.Second, time.Minute)))
-			require.Equal(t, "kept:tok some one", r.Value(lock))
-			require.Equal(t, 59*time.Second, r.TTL(lock))
-			require.Equal(t, time.Minute, r.TTL(fence))
-		}
-	})
-	inBubbleEach("withdraws own ticket", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		_, _ = r.ZAdd(queue, 1, "tok 60000 5 1 x")
-		require.Equal(t, "1", run("tok", 1000, "tok 60000 5 1 x", hold(0, time.Minute)))
-		require.False(t, r.Exists(queue))
-	})
-	inBubbleEach("queues successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		want := fmt.Sprintf("1 2 60000 %d 5 kept: some one", now())
-		require.Equal(t, want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
-		require.Equal(t, want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
-		tickets, _ := r.ZMembers(queue)
-		require.Equal(t, []string{"next 30000 5 1 x"}, tickets)
-		require.Equal(t, 10*time.Second, r.TTL(queue))
-	})
-	inBubbleEach("successor without inbox", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		want := fmt.Sprintf("1 3 60000 %d 5 kept: some one", now())
-		require.Equal(t, want, run("tok", 1000, "", "next 30000 5 1 -", 0, "next", 30000, hold(0, time.Minute)))
-		require.False(t, r.Exists(queue))
-	})
-	inBubbleEach("hold elapsed", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		require.Equal(t, "1", run("tok", 1000, hold(time.Minute, time.Minute)))
-		require.False(t, r.Exists(lock))
-	})
-	inBubbleEach("hold elapsed with successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		require.Equal(t, fmt.Sprintf("1 1 %d %[1]d", now()), run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(time.Hour, time.Minute)))
-		require.Equal(t, "next", r.Value(lock))
-	})
-	for _, value := range []string{"other", "tokk", "kept:other tok", "kept:tokk"} {
-		inBubbleEach("other token: "+value, func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-			require.NoError(t, r.Admin.Set(t.Context(), lock, value, time.Hour).Err())
-			require.Equal(t, "0", run("tok", 1000, hold(0, time.Minute)))
-			require.Equal(t, value, r.Value(lock))
-			require.Equal(t, time.Hour, r.TTL(lock))
-		})
-	}
-	inBubbleEach("notifies waiters", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		sub := r.Admin.PSubscribe(t.Context(), "lock:inbox:*")
-		defer sub.Close()
-		_, err := sub.Receive(t.Context())
-		require.NoError(t, err)
-		for i := range 20 {
-			_, _ = r.ZAdd(queue, float64(i), fmt.Sprintf("t%d 60000 5 1 x%[1]d", i))
-		}
-		_, _ = r.ZAdd(queue, 5.5, "garbage")
-		end := make(chan struct{})
-		go func() { // miniredis blocks until subscribers read
-			defer close(end)
-			run("tok", 1000, hold(0, time.Minute))
-		}()
-		for i := range 20 {
-			message, err := sub.ReceiveMessage(t.Context())
-			require.NoError(t, err)
-			retryIn := 60000
-			if i == 0 {
-				retryIn = -1 // at once
-			}
-			require.Equal(t, fmt.Sprintf("lock:inbox:x%d t%[1]d 0 %d", i, retryIn), message.Channel+" "+message.Payload)
-		}
-		<-end
-		_, err = sub.ReceiveTimeout(t.Context(), time.Second)
-		require.True(t, transport.IsTimeout(err), "%v", err)
-	})
-	inBubbleEach("SET is refused", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		r.OnCommand(func(cmd string, args ...string) string {
-			if cmd == "SET" {
-				return "NOPERM no"
-			}
-			return ""
-		})
-		require.Equal(t, "1", run("tok", 1000, hold(0, time.Minute)))
-		require.Equal(t, time.Minute, r.TTL(lock))
-	})
 }
 
 func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {

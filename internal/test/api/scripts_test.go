@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -205,9 +207,8 @@ func TestReleaseServesTheQueue(t *testing.T) {
 				for i, ticket := range test.queue {
 					_, _ = r.ZAdd(queue, float64(i), ticket)
 				}
-				reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["release"].Source, keys, test.args...).Result()
-				require.NoError(t, err)
-				require.Regexp(t, "^"+test.reply+"( [0-9]{15,16}){0,2} ?$", fmt.Sprint(reply))
+				reply := runScript(t, r, "release", keys, test.args...)
+				require.Regexp(t, "^"+test.reply+"( [0-9]{15,16}){0,2} ?$", reply)
 				left, _ := r.ZMembers(queue)
 				require.Equal(t, test.after, left)
 				if r.Exists(lock) {
@@ -238,9 +239,7 @@ func TestFenceRecordNeverDecreases(t *testing.T) {
 		lock := r.acquire("a", time.Minute)
 		record := r.Value("{lock:a}:fence")
 		keys := []string{"lock:a", "{lock:a}:fence"}
-		reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["quorum/raise"].Source, keys, lock.Token(), lock.Fence()-1, 60_000).Result()
-		require.NoError(t, err)
-		require.Equal(t, "1", fmt.Sprint(reply))
+		require.Equal(t, "1", runScript(t, r, "quorum/raise", keys, lock.Token(), lock.Fence()-1, 60_000))
 		require.Equal(t, record, r.Value("{lock:a}:fence"))
 	})
 }
@@ -284,4 +283,144 @@ func TestTimeAsIntegers(t *testing.T) {
 		require.NoError(t, lock.Release(t.Context()))
 		require.Equal(t, time.Now().UnixMicro(), servedNow(t, waiter).Fence())
 	})
+}
+
+func TestKeepScript(t *testing.T) {
+	const lock, fence, queue = "lock:a", "{lock:a}:fence", "{lock:a}:queue"
+	inBubbleEach := func(name string, test func(t *testing.T, r *fakeRedis, run func(args ...any) string)) {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				run := func(args ...any) string {
+					return runScript(t, r, "keep", []string{lock, fence, queue}, args...)
+				}
+				require.NoError(t, r.Admin.Set(t.Context(), lock, "tok some one", time.Hour).Err())
+				require.NoError(t, r.Admin.Set(t.Context(), fence, "5", time.Second).Err())
+				test(t, r, run)
+			})
+		})
+	}
+	now := func() int64 { return time.Now().UnixMicro() }
+	hold := func(passed, minHold time.Duration) string {
+		return fmt.Sprint(now()-passed.Microseconds(), minHold.Microseconds())
+	}
+
+	inBubbleEach("idempotent", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		for _, code := range []string{"1", "3"} {
+			require.Equal(t, code, run("tok", 1000, hold(time.Second, time.Minute)))
+			require.Equal(t, "kept:tok some one", r.Value(lock))
+			require.Equal(t, 59*time.Second, r.TTL(lock))
+			require.Equal(t, time.Minute, r.TTL(fence))
+		}
+	})
+	inBubbleEach("withdraws own ticket", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		_, _ = r.ZAdd(queue, 1, "tok 60000 5 1 x")
+		require.Equal(t, "1", run("tok", 1000, "tok 60000 5 1 x", hold(0, time.Minute)))
+		require.False(t, r.Exists(queue))
+	})
+	inBubbleEach("queues successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		want := fmt.Sprintf(" 2 60000 %d 5 kept: some one", now())
+		require.Equal(t, "1"+want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
+		require.Equal(t, "3"+want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
+		tickets, _ := r.ZMembers(queue)
+		require.Equal(t, []string{"next 30000 5 1 x"}, tickets)
+		require.Equal(t, 10*time.Second, r.TTL(queue))
+	})
+	inBubbleEach("successor without inbox", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		want := fmt.Sprintf("1 3 60000 %d 5 kept: some one", now())
+		require.Equal(t, want, run("tok", 1000, "", "next 30000 5 1 -", 0, "next", 30000, hold(0, time.Minute)))
+		require.False(t, r.Exists(queue))
+	})
+	inBubbleEach("hold elapsed", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		require.Equal(t, "1", run("tok", 1000, hold(time.Minute, time.Minute)))
+		require.False(t, r.Exists(lock))
+	})
+	inBubbleEach("hold elapsed with successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		require.Equal(t, fmt.Sprintf("1 1 %d %[1]d", now()), run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(time.Hour, time.Minute)))
+		require.Equal(t, "next", r.Value(lock))
+	})
+	for _, value := range []string{"other", "tokk", "kept:other tok", "kept:tokk"} {
+		inBubbleEach("other token: "+value, func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+			require.NoError(t, r.Admin.Set(t.Context(), lock, value, time.Hour).Err())
+			require.Equal(t, fmt.Sprintf("0 %d 5 1", now()), run("tok", 1000, hold(0, time.Minute)))
+			require.Equal(t, value, r.Value(lock))
+			require.Equal(t, time.Hour, r.TTL(lock))
+		})
+	}
+	inBubbleEach("notifies waiters", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		sub := r.Admin.PSubscribe(t.Context(), "lock:inbox:*")
+		defer sub.Close()
+		_, err := sub.Receive(t.Context())
+		require.NoError(t, err)
+		for i := range 20 {
+			_, _ = r.ZAdd(queue, float64(i), fmt.Sprintf("t%d 60000 5 1 x%[1]d", i))
+		}
+		_, _ = r.ZAdd(queue, 5.5, "garbage")
+		end := make(chan struct{})
+		go func() { // miniredis blocks until subscribers read
+			defer close(end)
+			run("tok", 1000, hold(0, time.Minute))
+		}()
+		for i := range 20 {
+			message, err := sub.ReceiveMessage(t.Context())
+			require.NoError(t, err)
+			retryIn := 60000
+			if i == 0 {
+				retryIn = -1 // at once
+			}
+			require.Equal(t, fmt.Sprintf("lock:inbox:x%d t%[1]d 0 %d", i, retryIn), message.Channel+" "+message.Payload)
+		}
+		<-end
+		_, err = sub.ReceiveTimeout(t.Context(), time.Second)
+		require.True(t, transport.IsTimeout(err), "%v", err)
+	})
+	inBubbleEach("SET is refused", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		r.OnCommand(func(cmd string, args ...string) string {
+			if cmd == "SET" {
+				return "NOPERM no"
+			}
+			return ""
+		})
+		require.Equal(t, "1", run("tok", 1000, hold(0, time.Minute)))
+		require.Equal(t, time.Minute, r.TTL(lock))
+	})
+}
+
+// A caller whose first reply was lost judges by these facts whether another
+// holder came before its release.
+func TestReleaseThatFindsNothingDescribesTheName(t *testing.T) {
+	for name, c := range map[string]struct {
+		value, record string
+		keys          int
+		want          protocol.ReleaseReply
+	}{
+		"unknown name":   {"", "", 5, protocol.ReleaseReply{}},
+		"free again":     {"", "7", 5, protocol.ReleaseReply{LastFence: 7}},
+		"another holder": {"other pod", "7", 5, protocol.ReleaseReply{LastFence: 7, Exclusive: true}},
+		"shared":         {"shared:5", "7", 5, protocol.ReleaseReply{LastFence: 7}},
+		"foreign record": {"", "seven", 5, protocol.ReleaseReply{}},
+		"lock key only":  {"other", "7", 1, protocol.ReleaseReply{Exclusive: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				keys := []string{"lock", "fence", "queue", "leases", "holders"}[:c.keys]
+				for key, text := range map[string]string{"lock": c.value, "fence": c.record} {
+					if text != "" {
+						require.NoError(t, r.Set(key, text))
+					}
+				}
+				reply, err := protocol.ParseRelease(runScript(t, r, "release", keys, "tok", 1000))
+				require.NoError(t, err)
+				c.want.Server = time.Now().UnixMicro()
+				require.Equal(t, c.want, reply)
+			})
+		})
+	}
+}
+
+// runScript runs a script, and returns the reply without the start of the token.
+func runScript(t *testing.T, r *fakeRedis, name string, keys []string, args ...any) string {
+	t.Helper()
+	reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts[name].Source, keys, args...).Result()
+	require.NoError(t, err)
+	return strings.TrimPrefix(fmt.Sprint(reply), protocol.NewToken(args[0].(string)).Tag()+" ")
 }

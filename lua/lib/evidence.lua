@@ -1,0 +1,16 @@
+-- include: reply
+-- include: absent
+-- include: value
+-- include: fence
+
+-- Returns the reply to a release that did not find its token, given the value of
+-- the lock key: "0 time fence exclusive". A caller whose first reply was lost
+-- needs these facts to tell its own release from a lost lock. fence is the last one
+-- minted, or 0, and exclusive is 1 if the name is taken but not shared.
+local function not_found(value)
+  local timed, at = pcall(now)
+  if not timed then return not_held(NOT_HELD) end
+  local readable, fence = pcall(last_fence)
+  local exclusive = value and not shared_since(value) and '1' or '0'
+  return not_held(NOT_HELD .. ' ' .. at .. ' ' .. (readable and fence or '0') .. ' ' .. exclusive)
+end

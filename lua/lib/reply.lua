@@ -1,0 +1,11 @@
+-- The first word of a reply. internal/protocol has the same codes.
+local NOT_HELD, DONE, REVOKED, ALREADY_KEPT = '0', '1', '2', '3'
+-- A refused acquisition, and the lease that it reports to a revoked token.
+local REFUSED, LEFT_REVOKED = '0', '-3'
+
+-- Returns reply with the start of the token in front, by which the caller tells it
+-- from the reply to another request. An error reply stays as it is.
+local function answer(token, reply)
+  if type(reply) == 'table' then return reply end
+  return string.sub(token, 1, 8) .. ' ' .. reply
+end
