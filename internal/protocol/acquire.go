@@ -29,6 +29,7 @@ func (a *AcquireArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 		args, fallback = append(args, int64(a.Limit)), nil
 	}
 	r := cfg.Scripts["acquire"].Request(timeout, keys.All(), args...)
+	r.Tag = a.Token.Tag()
 	r.WriteHook, r.Acknowledged, r.Fallback = transport.NopHook{}, isAcquired, fallback
 	return r
 }

@@ -42,7 +42,7 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 		}
 	}
 	r := cfg.Scripts[script].Request(timeout, needed, args...)
-	r.Fallback, r.Urgent = fallback, true
+	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), fallback, true
 	if a.From != "" { // after a failover the old token would work again
 		r.Acknowledged = isHeld
 	}

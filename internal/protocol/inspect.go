@@ -88,6 +88,6 @@ type Removal struct {
 // Request returns the request that removes target, from [InspectReply.Target].
 func (a *Removal) Request(cfg *Config, timeout time.Duration, target string) transport.Request {
 	r := a.Script.Request(timeout, a.Keys.All(), target, cfg.retention(0), len(cfg.Prefix), len(a.Keys.Lock)-len(cfg.Prefix))
-	r.Fallback = downToLock
+	r.Tag, r.Fallback = tagOf(target), downToLock
 	return r
 }

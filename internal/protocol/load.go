@@ -21,7 +21,15 @@ func Load(fsys fs.FS) Scripts {
 	quorum, _ := fs.Glob(fsys, "lua/quorum/*.lua")
 	all := make(Scripts)
 	for _, file := range append(files, quorum...) {
-		script := transport.NewScript(expand(fsys, file, make(map[string]bool)))
+		seen := make(map[string]bool)
+		var source string
+		if path.Dir(file) == "lua" && file != "lua/inspect.lua" && file != "lua/check.lua" {
+			source = expand(fsys, "lua/lib/reply.lua", seen) +
+				"return answer(ARGV[1], (function()\n" + expand(fsys, file, seen) + "end)())\n"
+		} else {
+			source = expand(fsys, file, seen)
+		}
+		script := transport.NewScript(source)
 		script.Name = strings.TrimSuffix(path.Base(file), ".lua")
 		all[strings.TrimSuffix(strings.TrimPrefix(file, "lua/"), ".lua")] = script
 	}

@@ -52,7 +52,7 @@ func (a *ReleaseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 		return a.Turn.request(cfg, script, timeout, keys, args)
 	}
 	r := cfg.Scripts[script].Request(timeout, keys.All(), args...)
-	r.Fallback, r.Urgent = downToLock, true
+	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), downToLock, true
 	if keys.Shared {
 		r.Fallback = withoutQueue
 	}

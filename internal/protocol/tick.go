@@ -35,7 +35,7 @@ func (a *TickArgs) Request(cfg *Config, timeout time.Duration) transport.Request
 		args = append(args, int64(a.Tick))
 	}
 	r := cfg.Scripts["tick"].Request(timeout, []any{a.Spec.Keys.Lock, a.Spec.Keys.TickRecord()}, args...)
-	r.Urgent, r.Unbatched = true, a.Unbatched
+	r.Tag, r.Urgent, r.Unbatched = a.Spec.Token.Tag(), true, a.Unbatched
 	if a.Record {
 		r.Acknowledged = func(reply string) (bool, error) {
 			parsed, err := ParseTick(reply)

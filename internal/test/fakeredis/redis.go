@@ -19,6 +19,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakelua"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -113,7 +114,7 @@ func (r *Redis) PreHook(peer *server.Peer, cmd string, args ...string) bool {
 		reply = r.runGoScript(op, args[2:])
 	}
 	if text == "" && reply != "" {
-		peer.WriteBulk(reply)
+		peer.WriteBulk(tagFor(args) + reply)
 		return true
 	}
 	if text != "" {
@@ -128,6 +129,15 @@ func (r *Redis) PreHook(peer *server.Peer, cmd string, args ...string) bool {
 	}
 	r.evaluate(peer, cmd, scriptFor(args[0]), args)
 	return true
+}
+
+// tagFor returns what the script's own reply to these arguments would start with.
+func tagFor(args []string) string {
+	keys, err := strconv.Atoi(args[1])
+	if err != nil || !strings.Contains(scriptFor(args[0]).Source, "return answer(") {
+		return ""
+	}
+	return protocol.NewToken(args[2+keys]).Tag() + " "
 }
 
 // trackScripts tracks SCRIPT LOAD and SCRIPT FLUSH.

@@ -76,7 +76,7 @@ func (h *queuedHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		err := next(ctx, cmd)
 		if script, ok := cmd.(interface{ Text() (string, error) }); ok {
 			reply, _ := script.Text()
-			if words := strings.Fields(reply); len(words) > 3 && words[0] == "0" && words[3] == "1" {
+			if words := strings.Fields(reply); len(words) > 4 && words[1] == "0" && words[4] == "1" {
 				h.queued.Do(func() { fmt.Println("waits") })
 			}
 		}
