@@ -65,12 +65,13 @@ type Vote struct {
 
 // ParseVote parses the reply of quorum/acquire.lua or of acquire.lua.
 func ParseVote(reply string) (v Vote, err error) {
+	var place int64
 	if header, found := strings.CutPrefix(reply, "@"); found {
 		var n [2]int64
 		if reply, err = leading(header, n[:]); err != nil {
 			return Vote{}, err
 		}
-		v.Place, v.PauseIn = max(n[0], 0), max(duration(n[1]), 0)
+		place, v.PauseIn = max(n[0], 0), max(duration(n[1]), 0)
 		v.Rival, reply, _ = strings.Cut(reply, " ")
 		if v.Reserved = v.Rival == "turn"; v.Reserved || v.Rival == "-" {
 			v.Rival = ""
@@ -79,7 +80,7 @@ func ParseVote(reply string) (v Vote, err error) {
 	if v.AcquireReply, err = ParseAcquire(reply); err != nil {
 		return Vote{}, err
 	}
-	v.Queued = v.Queued || v.Place > 0
+	v.Place, v.Queued = place, v.Queued || place > 0
 	return v, nil
 }
 

@@ -18,9 +18,9 @@ func TestParseVoteRoundTrip(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, Vote{
 			AcquireReply: AcquireReply{
-				Left: 7 * time.Millisecond, Server: 9, Queued: place > 0, Named: true, Fence: fence, Value: " pod @1",
+				Left: 7 * time.Millisecond, Server: 9, Queued: place > 0, Place: place, Named: true, Fence: fence, Value: " pod @1",
 			},
-			Place: place, PauseIn: time.Duration(pause) * time.Millisecond, Rival: rival,
+			PauseIn: time.Duration(pause) * time.Millisecond, Rival: rival,
 		}, v)
 	}
 }
