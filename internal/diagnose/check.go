@@ -23,6 +23,7 @@ const (
 	codePermission  = "permission"
 	codeReplica     = "replica"
 	codeLatency     = "latency"
+	codeTimeout     = "timeout"
 	codeUnavailable = "unavailable"
 	codeUnknown     = "unknown"
 )
@@ -37,7 +38,7 @@ type check struct {
 	d *Deployment
 
 	findings []Finding
-	runID    string
+	info     info  // empty if INFO is refused
 	err      error // why the server cannot grant locks
 }
 
@@ -51,7 +52,7 @@ func (d *Deployment) Check(ctx context.Context) ([]Finding, error) {
 	defer cancel()
 	primaries, err := d.primaries(ctx)
 	if err != nil {
-		return nil, err
+		return nil, d.Advise(err, "")
 	}
 	var checks []*check
 	var wg sync.WaitGroup
@@ -62,6 +63,9 @@ func (d *Deployment) Check(ctx context.Context) ([]Finding, error) {
 	}
 	wg.Wait()
 	findings, err := d.summarize(checks)
+	if err == nil && d.Cluster != nil {
+		err = checks[0].checkSlots(ctx) // any one: it goes through the cluster client
+	}
 	if err != nil {
 		err = transport.WithContextError(ctx, err)
 	}
@@ -72,10 +76,11 @@ func (d *Deployment) Check(ctx context.Context) ([]Finding, error) {
 func (d *Deployment) summarize(checks []*check) (findings []Finding, err error) {
 	working, addrs := 0, make(map[string]string) // by run ID
 	for _, c := range checks {
-		if first, twice := addrs[c.runID]; twice && c.runID != "" && d.isQuorum() {
+		runID := c.info["run_id"]
+		if first, twice := addrs[runID]; twice && runID != "" && d.isQuorum() {
 			c.err = fmt.Errorf("same server as %s", first)
 		}
-		addrs[c.runID] = c.Addr
+		addrs[runID] = c.Addr
 		switch {
 		case c.err == nil:
 			working++
@@ -104,13 +109,19 @@ func (c *check) report(code, format string, args ...any) {
 
 func (c *check) run(ctx context.Context) error {
 	if err := c.checkSettings(ctx); err != nil {
-		return err
+		return c.d.Advise(err, "")
 	}
-	if err := c.checkCommands(ctx); err != nil {
+	c.checkReadTimeout()
+	if c.d.Cluster == nil {
+		if err := c.checkSlots(ctx); err != nil {
+			return err
+		}
+	}
+	if hasKeys, err := c.checkCommands(ctx); err != nil || !hasKeys {
 		return err
 	}
 	if err := c.checkLock(ctx); err != nil {
-		return err
+		return c.d.Advise(err, "")
 	}
 	if c.d.isQuorum() {
 		return c.checkLatency(ctx)

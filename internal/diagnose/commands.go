@@ -1,9 +1,11 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -25,7 +27,7 @@ var features = []struct{ commands, effect string }{
 	{"zcard", "Inspect, List, Revoke and Break fail"},
 	{"scan", "List fails"},
 	{"pubsub|channels", "holders notice Revoke and Break late"},
-	{"command", "go-redis cannot load its routing table for commands"},
+	{"command", "go-redis asks for the list of commands before every request"},
 	{"asking", "locks fail while their slot is migrating"},
 	{"hset hget hdel zscore zcount zadd zrange zrem", "shared locks (WithShared, WithLimit) do not work"},
 }
@@ -58,48 +60,69 @@ func parseProbe(reply string) (probe, error) {
 }
 
 // missing returns an error if any of the space-separated commands was refused.
-func (p probe) missing(commands string) error {
-	var names []string
+// It lists the ACL rules that would help, followed by more.
+func (p probe) missing(commands string, more ...string) error {
+	var names, rules []string
 	var first error
 	for command := range strings.FieldsSeq(commands) {
-		if err := p.refused[command]; err != nil {
-			if names = append(names, command); first == nil {
-				first = err
-			}
+		err := p.refused[command]
+		if err == nil {
+			continue
+		}
+		names, first = append(names, strings.ToUpper(command)), cmp.Or(first, err)
+		if commandDenied.MatchString(err.Error()) {
+			rules = append(rules, "+"+command)
 		}
 	}
-	if first == nil || transport.IsTransient(first) || transport.HasState(first, "OOM", "MISCONF") {
-		return first // no permission would help
+	if first == nil {
+		return nil
 	}
-	return fmt.Errorf("the server refuses %s (%w); allow +%s",
-		strings.ToUpper(strings.Join(names, ", ")), first, strings.Join(names, " +"))
+	err := fmt.Errorf("the server refuses %s (%w)", strings.Join(names, ", "), first)
+	if len(rules) == 0 && !channelDenied.MatchString(first.Error()) {
+		return err // such as OOM, or a command that the server lacks
+	}
+	return withRules(err, append(rules, more...))
 }
 
 func (c *check) probeRequest(args ...any) transport.Request {
 	return c.d.Config.Scripts["check"].Request(replyTimeout, c.keys.All(), args...)
 }
 
-// checkCommands tries every command that a Locker uses, and a push.
-func (c *check) checkCommands(ctx context.Context) error {
+// checkCommands tries every command that a Locker uses, and a push. It also
+// reports whether the ACL allows the scratch keys.
+func (c *check) checkCommands(ctx context.Context) (hasKeys bool, err error) {
 	ctx, unsubscribe := context.WithCancel(ctx)
 	defer unsubscribe()
 	prefix := c.d.Config.Prefix
 	channel := prefix + "inbox:" + rand.Text()
 	inbox, subscribeErr := c.subscribe(ctx, channel)
 
+	var keyErr error
 	p, err := send(ctx, c, c.probeRequest(channel), parseProbe)
-	if transport.HasState(err, "NOPERM") {
-		return fmt.Errorf("%w; allow +eval +evalsha ~%s* ~{%[2]s*", err, prefix)
+	if err != nil && keyDenied.MatchString(err.Error()) {
+		keyErr = err
+		p, err = c.probeWithoutKeys(ctx, channel)
+	} else if err == nil {
+		// Cached scripts would hide the lack of EVAL until the server restarts.
+		keys := c.keys.All()
+		err = c.try(ctx, p, c.Client, "eval", append([]any{c.d.Config.Scripts["check"].Source, len(keys)}, keys...)...)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		p.refused["subscribe"] = subscribeErr
+		err = c.tryUnscripted(ctx, p)
 	}
-	p.refused["subscribe"] = subscribeErr
-	if err := c.tryUnscripted(ctx, p); err != nil {
-		return err
+	switch {
+	case err != nil:
+		return false, c.d.Advise(err, "")
+	case keyErr != nil && prefix != "":
+		return false, cmp.Or(p.missing(requiredCommands, keyRules(prefix, "")...), c.d.Advise(keyErr, ""))
+	case keyErr != nil:
+		// The names may well begin with something that the ACL allows.
+		c.report(codeUnknown, "the ACL allows only some keys, and without a prefix Check cannot tell which ones the locks use; "+
+			"move the start of the names into WithPrefix, or verify that each rule like ~app:* is paired with ~{app:*")
 	}
 	if err := p.missing(requiredCommands); err != nil {
-		return err
+		return false, err
 	}
 	for _, f := range features {
 		if err := p.missing(f.commands); err != nil {
@@ -108,31 +131,44 @@ func (c *check) checkCommands(ctx context.Context) error {
 	}
 
 	const polling = "waiters poll and are not served in order"
-	if err := p.missing(pushCommands); err != nil {
-		c.report(codePolling, "%s: %v and the channels &%s*", polling, err, prefix)
+	if err := p.missing(pushCommands, channelRule(prefix)); err != nil {
+		c.report(codePolling, "%s: %v", polling, err)
 	} else if (p.subscribers == 0 || !c.receives(ctx, inbox)) && ctx.Err() == nil {
 		c.report(codePolling, "%s: scripts do not reach this client's subscriptions; bypass any proxy, or use a cluster client", polling)
 	}
-	return nil
+	return keyErr == nil, nil
 }
 
-// tryUnscripted tries the commands that are sent outside scripts, and records
-// refusals in p.
-func (c *check) tryUnscripted(ctx context.Context, p probe) (failure error) {
-	try := func(on transport.Processor, command string, args ...any) {
-		if _, err := c.do(ctx, on, append([]any{command}, args...)...); isRefusal(err) {
-			p.refused[command] = err
-		} else if err != nil {
-			failure = err
-		}
+// probeWithoutKeys runs check.lua although the ACL denies its keys, by leaving
+// them undeclared. Redis checks a command before its keys, so a command that
+// fails only for its key is allowed.
+func (c *check) probeWithoutKeys(ctx context.Context, channel string) (probe, error) {
+	source := "local KEYS = {ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]}\n" + c.d.Config.Scripts["check"].Source
+	reply, err := c.do(ctx, c.direct, append([]any{"eval", source, 0, channel}, c.keys.All()...)...)
+	if err != nil {
+		return probe{}, err
 	}
-	// Cached scripts would hide the lack of EVAL until the server restarts.
-	keys := c.keys.All()
-	try(c.Client, "eval", append([]any{c.d.Config.Scripts["check"].Source, len(keys)}, keys...)...)
-	try(c.direct, "scan", 0, "count", 1, "type", "string")
-	if c.d.Cluster != nil {
-		// ASKING applies to the connection's next command, so it must not be
-		// last. Under Sentinel, a cluster client finds it disabled.
+	text, _ := reply.(string)
+	p, err := parseProbe(text)
+	maps.DeleteFunc(p.refused, func(_ string, err error) bool { return keyDenied.MatchString(err.Error()) })
+	return p, err
+}
+
+// try sends a command and records a refusal in p. It returns other failures.
+func (c *check) try(ctx context.Context, p probe, on transport.Processor, command string, args ...any) error {
+	_, err := c.do(ctx, on, append([]any{command}, args...)...)
+	if isRefusal(err) {
+		p.refused[command] = err
+		return nil
+	}
+	return err
+}
+
+// tryUnscripted tries the commands that List and go-redis send outside scripts.
+// Those that set up a connection or load the topology have been sent already.
+func (c *check) tryUnscripted(ctx context.Context, p probe) error {
+	if c.d.Cluster != nil && !c.info.standalone() { // under Sentinel, no slot migrates
+		// ASKING applies to the connection's next command, so it must not be last.
 		_, err := transport.Read(ctx, c.Conn, replyTimeout, func(ctx context.Context) (any, error) {
 			pipe := c.direct.Pipeline()
 			asking := pipe.Do(ctx, "asking")
@@ -143,9 +179,13 @@ func (c *check) tryUnscripted(ctx context.Context, p probe) (failure error) {
 		if transport.HasState(err, "NOPERM") {
 			p.refused["asking"] = err
 		}
-		try(c.direct, "command", "info", "eval")
 	}
-	return failure
+	if c.d.sendsCommand() {
+		if err := c.try(ctx, p, c.direct, "command"); err != nil {
+			return err
+		}
+	}
+	return c.try(ctx, p, c.direct, "scan", 0, "count", 1, "type", "string")
 }
 
 // subscribe returns a confirmed subscription that is closed when ctx ends.

@@ -9,11 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -58,11 +55,11 @@ type primary struct {
 // primaries returns the servers that can hold the Locker's keys.
 func (d *Deployment) primaries(ctx context.Context) ([]primary, error) {
 	if d.Cluster != nil {
-		return transport.Read(ctx, d.Servers[0].Conn, replyTimeout, d.clusterPrimaries)
+		return d.clusterPrimaries(ctx)
 	}
 	var all []primary
 	for i, s := range d.Servers {
-		if s.Addr == "FailoverClient" { // go-redis's placeholder under Sentinel
+		if s.Addr == failoverAddr {
 			s.Addr = ""
 		}
 		if d.isQuorum() {
@@ -80,50 +77,56 @@ func (d *Deployment) primaries(ctx context.Context) ([]primary, error) {
 // maxScratchNames is enough to hit a primary that has one of the 16,384 slots.
 const maxScratchNames = 1 << 18
 
-// clusterPrimaries tries scratch names until it has one for each primary.
+// clusterPrimaries tries scratch names until it has one for each primary. A
+// primary without slots, which go-redis lists since 9.24, makes it try them all.
 func (d *Deployment) clusterPrimaries(ctx context.Context) ([]primary, error) {
 	s := d.Servers[0]
-	nodes, err := s.Conn.Primaries(ctx)
-	if transport.HasState(err, "NOPERM") {
-		err = fmt.Errorf("%w; allow +cluster|slots", err)
-	}
+	nodes, err := transport.Read(ctx, s.Conn, replyTimeout, s.Conn.Primaries)
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster's slots: %w", err)
 	}
-	if len(nodes) == 0 {
-		return nil, errors.New("the cluster has no primary with slots")
-	}
 	var all []primary
-	id, seen := rand.Text(), make(map[*redis.Client]bool)
+	id := rand.Text()
 	for i := 0; i < maxScratchNames && len(all) < len(nodes); i++ {
-		keys, err := d.scratchKeys(id + strconv.Itoa(i))
+		if ctx.Err() != nil {
+			return nil, transport.ContextError(ctx)
+		}
+		name := id + strconv.Itoa(i)
+		node, err := d.Cluster.MasterForKey(ctx, d.Config.Prefix+scratchName+name)
 		if err != nil {
 			return nil, err
 		}
-		node, err := d.Cluster.MasterForKey(ctx, keys.Lock)
+		s.Addr = node.Options().Addr
+		if slices.ContainsFunc(all, func(p primary) bool { return p.Addr == s.Addr }) {
+			continue
+		}
+		keys, err := d.scratchKeys(name)
 		if err != nil {
 			return nil, err
 		}
-		if !seen[node] {
-			seen[node], s.Addr = true, node.Options().Addr
-			all = append(all, primary{s, node, keys})
+		all = append(all, primary{s, node, keys})
+		if hashTag.MatchString(d.Config.Prefix) {
+			break // every name is in one slot
 		}
-		if strings.Contains(d.Config.Prefix, "}") {
-			break // a hash tag puts every name in one slot
-		}
+	}
+	if len(all) == 0 {
+		return nil, errors.New("the cluster has no primary with slots")
 	}
 	slices.SortFunc(all, func(a, b primary) int { return cmp.Compare(a.Addr, b.Addr) })
 	return all, nil
 }
 
+// scratchName begins the names that Check uses.
+const scratchName = "redislock-check:"
+
 func (d *Deployment) scratchKeys(id string) (protocol.Keys, error) {
-	return protocol.Naming{Prefix: d.Config.Prefix, Clustered: d.Cluster != nil}.KeysFor("redislock-check:" + id)
+	return protocol.Naming{Prefix: d.Config.Prefix, Clustered: d.Cluster != nil}.KeysFor(scratchName + id)
 }
 
 // do runs a command that is safe to repeat.
 func (p *primary) do(ctx context.Context, on transport.Processor, args ...any) (any, error) {
 	return transport.Read(ctx, p.Conn, replyTimeout, func(ctx context.Context) (any, error) {
-		cmd := transport.NewOnce(ctx, slices.Clone(args)...) // hooks may change them
+		cmd := transport.NewNoRetryCmd(ctx, slices.Clone(args)...) // hooks may change them
 		err := on.Process(ctx, cmd)
 		return cmd.Val(), err
 	})

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"context"
+	"errors"
 	"strings"
 )
 
@@ -25,6 +26,9 @@ func (i info) evictionPolicy() (policy string, evicts bool) {
 	return policy, policy != "" && policy != "noeviction"
 }
 
+// standalone reports whether the server is known not to be part of a cluster.
+func (i info) standalone() bool { return i["cluster_enabled"] == "0" }
+
 // readInfo calls INFO with args. Unlike CONFIG, that command is usually
 // available on managed services.
 func (p *primary) readInfo(ctx context.Context, args ...any) (info, error) {
@@ -37,6 +41,9 @@ func (p *primary) readInfo(ctx context.Context, args ...any) (info, error) {
 func (c *check) checkSettings(ctx context.Context) error {
 	const verify = "verify that maxmemory-policy is noeviction"
 	fields, err := c.readInfo(ctx)
+	if c.info = fields; fields["sentinel_masters"] != "" {
+		return errors.New("the server is a sentinel, so use redis.NewFailoverClient")
+	}
 	switch policy, evicts := fields.evictionPolicy(); {
 	case isRefusal(err):
 		c.report(codeUnknown, "INFO is refused (%v); allow +info, or %s", err, verify)
@@ -50,7 +57,6 @@ func (c *check) checkSettings(ctx context.Context) error {
 	if role := fields["role"]; role != "" && role != "master" {
 		c.report(codeReplica, "the server's role is %s, so another server can grant the same lock; connect to a sole primary", role)
 	}
-	c.runID = fields["run_id"]
 	return nil
 }
 

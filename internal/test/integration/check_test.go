@@ -29,6 +29,7 @@ func TestServerCheckCoversEveryPrimary(t *testing.T) {
 	t.Parallel()
 	forEachSite(t, func(t *testing.T, s *site) {
 		ctx := t.Context()
+		s.readTimeout = time.Second
 		lk := s.locker(t, redislock.WithObserver(func(_ context.Context, e redislock.Event) { t.Errorf("event %v", e) }))
 		for _, lk := range []*redislock.Locker{lk, s.locker(t, redislock.WithPrefix("lock:{tag}:"))} {
 			findings, err := lk.Check(ctx)
@@ -70,7 +71,7 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 		"~lock:*", "~{lock:*", "+eval", "+evalsha", "+get", "+set", "+del", "+exists", "+pexpire", "+pttl", "+time",
 		"+cluster|slots",
 	}
-	unused := []string{"resetchannels", "+ping", "+wait", "+cluster|shards"}
+	unused := []string{"resetchannels", "+ping", "+wait", "+cluster|shards", "+command"}
 	for _, rule := range documentedACL(t) {
 		if slices.Contains(unused, rule) {
 			continue

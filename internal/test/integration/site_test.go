@@ -24,6 +24,9 @@ type site struct {
 	sentinel  *redisserver.Sentinel
 	quorum    bool
 	options   []redislock.Option
+
+	readTimeout  time.Duration // of clients under Sentinel; zero for the default
+	replicaReads bool          // use a cluster client that may read from replicas
 }
 
 // documentedACL returns the rules in docs/deployments.md.
@@ -98,11 +101,18 @@ func (s *site) locker(t *testing.T, opts ...redislock.Option) *redislock.Locker 
 func (s *site) lockerAs(t *testing.T, user string, opts ...redislock.Option) *redislock.Locker {
 	t.Helper()
 	opts = append(append([]redislock.Option{}, s.options...), opts...)
+	failover := func(o *redis.FailoverOptions) {
+		o.Username, o.Password, o.ReadTimeout, o.RouteRandomly = user, "secret", s.readTimeout, s.replicaReads
+	}
 	switch {
 	case s.cluster != nil:
-		return redislock.New(s.cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = user, "secret" }), opts...)
+		return redislock.New(s.cluster.Client(t, func(o *redis.ClusterOptions) {
+			o.Username, o.Password, o.ReadOnly = user, "secret", s.replicaReads
+		}), opts...)
+	case s.sentinel != nil && s.replicaReads:
+		return redislock.New(s.sentinel.ClusterClient(t, failover), opts...)
 	case s.sentinel != nil:
-		return redislock.New(s.sentinel.Client(t, func(o *redis.FailoverOptions) { o.Username, o.Password = user, "secret" }), opts...)
+		return redislock.New(s.sentinel.Client(t, failover), opts...)
 	}
 	var clients []redislock.Client
 	for _, server := range s.primaries {

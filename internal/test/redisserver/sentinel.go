@@ -74,7 +74,19 @@ func (d *Sentinel) Sentinels() []*Server { return slices.Clone(d.sentinels) }
 // Client returns a failover client with opts applied to the go-redis defaults.
 // It is closed when t ends.
 func (d *Sentinel) Client(t testing.TB, opts ...func(*redis.FailoverOptions)) *redis.Client {
-	t.Helper()
+	client := redis.NewFailoverClient(d.options(opts))
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// ClusterClient is like Client, but uses redis.NewFailoverClusterClient.
+func (d *Sentinel) ClusterClient(t testing.TB, opts ...func(*redis.FailoverOptions)) *redis.ClusterClient {
+	client := redis.NewFailoverClusterClient(d.options(opts))
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+func (d *Sentinel) options(opts []func(*redis.FailoverOptions)) *redis.FailoverOptions {
 	o := &redis.FailoverOptions{MasterName: PrimaryName, Password: d.servers[0].password}
 	for _, s := range d.sentinels {
 		o.SentinelAddrs = append(o.SentinelAddrs, s.Addr())
@@ -82,9 +94,7 @@ func (d *Sentinel) Client(t testing.TB, opts ...func(*redis.FailoverOptions)) *r
 	for _, opt := range opts {
 		opt(o)
 	}
-	client := redis.NewFailoverClient(o)
-	t.Cleanup(func() { _ = client.Close() })
-	return client
+	return o
 }
 
 // Primary returns the current primary. It returns a failed primary until that

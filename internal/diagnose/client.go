@@ -1,0 +1,99 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/transport"
+)
+
+// This file checks whether the client and its options suit the servers.
+
+// failoverAddr is the address in the options of a client under Sentinel.
+const failoverAddr = "FailoverClient"
+
+// sentinelTimeout is the longest ReadTimeout that suits a client under Sentinel.
+const sentinelTimeout = time.Second
+
+// checkReadTimeout reports a client that would be slow to follow a failover.
+//
+// A machine freezes that runs both the primary and the sentinel which the client
+// uses. go-redis asks that sentinel eight times before it tries the others, and
+// waits for ReadTimeout each time.
+func (c *check) checkReadTimeout() {
+	timeout, underSentinel := c.sentinelReadTimeout()
+	if underSentinel && (timeout <= 0 || timeout > sentinelTimeout) {
+		c.report(codeTimeout, "if the primary freezes together with a sentinel, go-redis needs about ten read timeouts to find the new one; "+
+			"set ReadTimeout in redis.FailoverOptions to %v or less", sentinelTimeout)
+	}
+}
+
+// sentinelReadTimeout returns the ReadTimeout of a client under Sentinel.
+func (c *check) sentinelReadTimeout() (timeout time.Duration, ok bool) {
+	if o := c.d.clusterOptions(); o != nil {
+		// NewFailoverClusterClient makes up the slots of a standalone server.
+		return o.ReadTimeout, o.ClusterSlots != nil && c.info.standalone()
+	}
+	if d, _ := transport.Detect(c.Client); d.Options != nil {
+		return d.Options.ReadTimeout, d.Options.Addr == failoverAddr
+	}
+	return 0, false
+}
+
+// clusterOptions returns the options of a cluster client that reveals them.
+func (d *Deployment) clusterOptions() *redis.ClusterOptions {
+	if client, ok := d.Cluster.(interface{ Options() *redis.ClusterOptions }); ok {
+		return client.Options()
+	}
+	return nil
+}
+
+// sendsCommand reports whether the client sends COMMAND. Before go-redis 9.24, a
+// cluster client needs it for routing policies and for reading from replicas.
+func (d *Deployment) sendsCommand() bool {
+	if o := d.clusterOptions(); o != nil && o.DisableRoutingPolicies && !o.ReadOnly {
+		return false
+	}
+	version := redis.Version()
+	return d.Cluster != nil && (strings.HasPrefix(version, "9.22.") || strings.HasPrefix(version, "9.23."))
+}
+
+// sampleNames is enough to find nearly any share of 1% of a cluster's slots.
+const sampleNames = 1000
+
+// checkSlots returns an error if the client cannot reach the keys of some names.
+// A scratch lock tests only its own slot. It can pass with a plain client on one
+// node of a cluster, or on a cluster that has lost the owner of other slots. The
+// sample is always the same, and so is the result.
+func (c *check) checkSlots(ctx context.Context) error {
+	if c.info.standalone() {
+		return nil
+	}
+	_, err := transport.Read(ctx, c.Conn, replyTimeout, func(ctx context.Context) (any, error) {
+		pipe := c.Client.Pipeline()
+		for i := range sampleNames {
+			pipe.PTTL(ctx, c.d.Config.Prefix+scratchName+strconv.Itoa(i))
+		}
+		cmds, _ := pipe.Exec(ctx)
+		var first error
+		failed := 0
+		for _, cmd := range cmds {
+			// Other refusals do not depend on the slot; checkCommands explains them.
+			if err := cmd.Err(); err != nil && (!isRefusal(err) || transport.HasState(err, "MOVED")) {
+				if failed++; first == nil {
+					first = err
+				}
+			}
+		}
+		if failed == 0 || failed == len(cmds) && !transport.IsServerReply(first) {
+			return nil, first
+		}
+		return nil, fmt.Errorf("%d of %d sample names cannot be locked: %w", failed, len(cmds), first)
+	})
+	return c.d.Advise(err, "")
+}
