@@ -29,10 +29,7 @@ func (lk *Locker) endHandoff(ctx context.Context, next *waitq.Waiter, r protocol
 	if next == nil {
 		return
 	}
-	gone, served := lk.queues.EndHandoff(next, waitq.HandoffResult{
-		Next: r.Next, Sent: r.Sent, Fence: r.Fence, Holders: r.Holders,
-		Server: r.Server, Remaining: r.Left, Value: r.Value, Failed: err != nil,
-	})
+	gone, served := lk.queues.EndHandoff(next, r, err)
 	if !gone {
 		return
 	}

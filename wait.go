@@ -31,14 +31,12 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	w.Shared, w.Limit = a.Keys.Shared, a.Limit
 	w.Done = ctx.Done()
 	w.Deadline, _ = ctx.Deadline()
-	if a.opts.runsFn {
-		w.FinishBy = w.Deadline
-	}
+	w.RunsFunc = a.opts.runsFn
 	requestCtx := ctx
 	if a.opts.hasWait {
 		a.waitLimit = deadline.NewLimit(a.opts.wait)
 		if w.Deadline.IsZero() || a.waitLimit.End.Before(w.Deadline) {
-			w.Deadline = a.waitLimit.End
+			w.Deadline, w.WaitOnly = a.waitLimit.End, true
 		}
 		var stop func()
 		requestCtx, stop = transport.Limited(ctx, a.opts.wait, replyGrace)
@@ -51,7 +49,8 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	err = transport.ErrInterrupted // remains if a client hook panics
 	defer func() {
 		interrupted := errors.Is(err, transport.ErrInterrupted)
-		if late := a.lk.queues.Leave(w, lock != nil, err, a.gaveUp || isCallerError(err)); late != nil {
+		exit := waitq.Exit{Held: lock != nil, Err: err, Own: a.gaveUp || isCallerError(err)}
+		if late := a.lk.queues.Leave(w, exit); late != nil {
 			lock, err = a.lk.newLock(a, *late), nil
 		}
 		if lock != nil {
@@ -70,7 +69,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 // waitLoop sends an attempt whenever one is due and waits for a grant in
 // between. requestCtx is ctx, further limited by WithWait.
 func (a *acquisition) waitLoop(ctx, requestCtx context.Context) (*Lock, error) {
-	var longWait <-chan time.Time
+	var longWait, lastCall <-chan time.Time
 	for {
 		var lock *Lock
 		var err error
@@ -84,9 +83,14 @@ func (a *acquisition) waitLoop(ctx, requestCtx context.Context) (*Lock, error) {
 			if longWait == nil && !a.lk.log.Silent() {
 				longWait = time.After(waitq.LongWait)
 			}
+			if lastCall == nil {
+				lastCall = a.waiter.LastCall()
+			}
 			select {
 			case <-a.waiter.Wake():
 				continue
+			case <-lastCall:
+				a.lk.queues.LastCheck(&a.waiter)
 			case <-longWait:
 				a.logLongWait()
 			case <-requestCtx.Done():
@@ -141,14 +145,7 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 		return lock, err
 	}
 
-	reply := waitq.Reply{
-		Sent: r.Sent, Granted: lock != nil, Holders: r.Holders, Queued: r.Queued, Remaining: r.Left, Server: r.Server,
-		Err: err, Permanent: err != nil && !retryable(err), Opposed: r.Opposed,
-	}
-	if r.Named {
-		reply.Holder = waitq.Holder{At: time.Now(), Remaining: r.Left, Fence: r.Fence, Value: r.Value}
-	}
-	err, outage := a.lk.queues.EndAttempt(&a.waiter, reply)
+	err, outage := a.lk.queues.EndAttempt(&a.waiter, plan, r, err)
 	if outage != nil {
 		a.warned = true
 		a.lk.log.Warn("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
@@ -177,7 +174,7 @@ func (a *acquisition) accept(g waitq.Grant) (*Lock, error) {
 
 // registration returns the tickets that an attempt queues and withdraws.
 func (a *acquisition) registration(plan waitq.Attempt) (r protocol.Registration) {
-	r.Place, r.Arrival = plan.Place, plan.Arrival
+	r.Place, r.Arrival, r.Admitted = plan.Place, plan.Arrival, plan.Admitted
 	if plan.Inbox != "" {
 		r.Inbox, r.Ticket = plan.Inbox, a.ticket(plan.Inbox)
 	}

@@ -1,7 +1,7 @@
 package waitq
 
 import (
-	"math/rand/v2"
+	"cmp"
 	"time"
 
 	"github.com/redislock/redislock/internal/protocol"
@@ -11,28 +11,15 @@ import (
 // An Attempt describes the acquire request that a waiter should send.
 type Attempt struct {
 	Inbox     string // inbox to name in the ticket; empty for no ticket
-	Place     int64  // this process's score in the Redis queue; 0 for the back
-	Arrival   int64  // server time in µs at which the waiter joined, or 0; see Queue.admit
 	Stale     string // inbox of an earlier ticket to withdraw, or empty
+	Place     int64  // this process's score in the Redis queue; 0 for the back
+	Arrival   int64  // see Queue.admitReaders
+	Admitted  bool   // likewise
 	Unbatched bool   // use a separate round trip
 	Prompt    Source // the handoff or push that caused the attempt, if any
 	Expecting bool   // a push or a handoff may overtake the reply
-}
 
-// A Reply is the result of an attempt.
-type Reply struct {
-	Sent    time.Time // when the request was sent
-	Granted bool      // the waiter has the lock
-	Holders int       // see Grant
-	Queued  bool      // the lock is held and the ticket is queued
-
-	Remaining time.Duration // of the holder's lease; negative if it never expires
-	Holder    Holder
-	Server    int64 // server time in µs
-
-	Err       error // why the attempt failed
-	Permanent bool  // retrying will not fix Err
-	Opposed   bool  // another token holds some nodes of the quorum
+	via *Inbox // the one that Inbox names, if any
 }
 
 // Holder is what Redis reported about the holder of a lock.
@@ -55,19 +42,21 @@ func (q *Queue) next(w *Waiter, now time.Time) (g *Grant, due bool) {
 	return nil, due
 }
 
-// beginAttempt starts an attempt by w. It carries a ticket only if in is live
-// and w is the head, because a process has one place in the Redis queue.
+// beginAttempt starts an attempt by w. A process has one place in the Redis
+// queue, so only the head queues a ticket, and only if in is live. A waiter
+// withdraws its ticket by replacing it with one that names no inbox.
 func (q *Queue) beginAttempt(w *Waiter, in *Inbox, now time.Time) Attempt {
-	w.state, w.urgent, w.attemptInbox = attempting, false, nil
-	a := Attempt{Unbatched: w.unbatched, Prompt: w.prompt}
-	w.prompt = FromReply
-	if w.ticketed.IsZero() {
-		a.Arrival = w.arrival
+	if q.head == w && !w.WaitOnly && q.late(w, now) {
+		q.replaceHead(now)
 	}
-	if inbox := in.LiveID(); q.head == w && inbox != protocol.NoInbox {
+	a := Attempt{Unbatched: w.unbatched, Prompt: w.prompt, Admitted: w.admitted, Arrival: w.arrival}
+	w.state, w.urgent, w.prompt, w.admitted, q.checked = attempting, false, FromReply, false, now
+	switch inbox := in.LiveID(); {
+	case q.head == w && q.yields(now), q.head != w && !w.registered.none():
+		a.Inbox, a.Stale, a.Arrival, a.Admitted = protocol.NoInbox, w.inbox, 0, false
+	case q.head == w && inbox != protocol.NoInbox:
 		w.expectGrant(inbox, now)
-		w.attemptInbox = in
-		a.Inbox, a.Place, a.Arrival, a.Stale = inbox, q.place, w.arrival, w.stale
+		a.Inbox, a.Stale, a.Place, a.via = inbox, w.stale, q.place, in
 	}
 	if a.Expecting = q.head != w || q.contended || !w.ticketed.IsZero(); a.Expecting {
 		w.prepareSleep()
@@ -89,27 +78,30 @@ func (w *Waiter) expectGrant(inbox string, now time.Time) {
 	}
 }
 
-// endAttempt records r and schedules w's next attempt. It returns an error if w
-// should stop waiting.
-func (q *Queue) endAttempt(w *Waiter, r Reply, now time.Time) error {
-	if r.Err != nil {
-		return q.attemptFailed(w, r, now)
+// endAttempt records the result of w's attempt and schedules the next one. It
+// returns an error if w should stop waiting.
+func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now time.Time) error {
+	if err != nil {
+		q.contended = q.contended || r.Opposed
+		return q.attemptFailed(w, err, now)
 	}
 	w.unbatched = false
-	q.other, q.roundTrip = r.Holder, now.Sub(r.Sent)
+	q.other, q.roundTrip = Holder{}, now.Sub(r.Sent)
+	if r.Named {
+		q.other = Holder{now, r.Left, r.Fence, r.Value}
+	}
+	if r.Left >= 0 {
+		r.Left += r.Stagger
+	}
 	probed := w == q.failures.probe && w != q.head
 	switch {
-	case r.Granted:
+	case r.Acquired:
 		w.last = Grant{Server: r.Server, Anchor: r.Sent, Holders: r.Holders}
 	case r.Queued:
 		w.stale = ""
-		q.effects.queued, q.effects.sent = w.attemptInbox, r.Sent
-		q.enqueued(w, registration{sent: r.Sent, server: r.Server}, r.Remaining, now)
+		q.enqueued(w, registration{sent: r.Sent, server: r.Server}, cmp.Or(r.Place, r.Server), r.Left, now)
 	default:
-		// If there was a ticket, its inbox is not subscribed on this server.
-		q.effects.missed, q.effects.sent = w.attemptInbox, r.Sent
-		q.effects.persistent = !q.polling.IsZero() && now.Sub(q.polling) >= warnMisplacedAfter
-		q.unqueued(w, r.Remaining, now)
+		q.unqueued(w, r.Left, now)
 	}
 	if probed {
 		q.failures.healthy = w
@@ -118,30 +110,37 @@ func (q *Queue) endAttempt(w *Waiter, r Reply, now time.Time) error {
 }
 
 // enqueued records that the lock is held and that w's ticket is queued.
-func (q *Queue) enqueued(w *Waiter, r registration, remaining time.Duration, now time.Time) {
+func (q *Queue) enqueued(w *Waiter, r registration, place int64, remaining time.Duration, now time.Time) {
 	q.seenHeld()
 	w.state, w.registered = queued, r
 	w.backoff, q.polling = transport.Backoff{}, time.Time{}
 	if q.place == 0 {
-		q.place = r.server
+		q.place, q.placed = place, r.sent
+	}
+	if q.head != w { // it was replaced meanwhile, and must withdraw
+		remaining = 0
 	}
 	q.retryIn(w, q.leasePause(w, remaining, now), now)
 }
 
+// yieldPolls is how often a head that yields polls, at least, in the second
+// half of its time.
+const yieldPolls = 10
+
 // unqueued records that the lock is held and that w has no ticket queued.
 func (q *Queue) unqueued(w *Waiter, remaining time.Duration, now time.Time) {
 	q.seenHeld()
+	w.state, w.registered = polling, registration{}
 	if q.head != w {
 		w.park()
 		return
 	}
-	w.state, w.registered = polling, registration{}
 	d := q.leasePause(w, remaining, now)
-	if q.inbox != nil {
-		if q.polling.IsZero() {
-			q.polling = now
-		}
-		q.effects.pollingSince = q.polling
+	if q.yields(now) {
+		half, _ := q.halfTime(w, now)
+		d = min(d, max(half.Sub(w.joined)/yieldPolls, transport.MinBackoff))
+	} else if q.inbox != nil {
+		q.polling, q.effects.polls = cmp.Or(q.polling, now), true
 	}
 	if !q.inbox.Flaps() { // a flapping inbox triggers enough retries by itself
 		d = min(d, w.backoff.Next())
@@ -171,33 +170,4 @@ func (q *Queue) retryIn(w *Waiter, d time.Duration, now time.Time) {
 	default: // rare; see spreadFailure
 		q.effects.wake, q.effects.after = w, d
 	}
-}
-
-// minCheckPause is the shortest pause before a head checks for a missed grant.
-const minCheckPause = 100 * time.Millisecond
-
-// longPause returns how long w relies on being notified: as long as it has
-// already waited, up to the poll interval. A silent release, such as one by
-// another library, thus at most doubles the wait. The pause keeps growing when
-// the holder changes, or each process would poll a busy name ten times a
-// second.
-func (q *Queue) longPause(w *Waiter, now time.Time) time.Duration {
-	return jittered(min(max(minCheckPause, now.Sub(w.joined)), q.poll))
-}
-
-// jittered shortens d by up to an eighth, to keep processes out of step.
-func jittered(d time.Duration) time.Duration { return d - rand.N(d/8+1) }
-
-// minAssumedLease is the shortest lease that leasePause expects of others.
-const minAssumedLease = time.Second
-
-// leasePause caps longPause at the holder's remaining lease, which is negative
-// if it never expires. The lock may also pass to a holder with a shorter lease
-// that then dies; w's own TTL is the best guess at such a lease.
-func (q *Queue) leasePause(w *Waiter, remaining time.Duration, now time.Time) time.Duration {
-	d := min(q.longPause(w, now), max(w.TTL, minAssumedLease))
-	if remaining < 0 {
-		return d
-	}
-	return min(d, remaining+time.Millisecond+rand.N(5*time.Millisecond))
 }

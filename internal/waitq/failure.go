@@ -19,26 +19,29 @@ type failures struct {
 	healthy *Waiter // a probe that got a reply
 }
 
-// attemptFailed schedules a retry, or returns r.Err if w should stop waiting.
+// Retryable reports whether to repeat a first attempt that failed with err. A
+// client that is connected to a replica should fail at once.
+func Retryable(err error) bool { return transport.IsTransient(err) && !transport.IsFromReplica(err) }
+
+// attemptFailed schedules a retry, or returns err if w should stop waiting.
 // Once the lock has been seen held, waiters sit out any outage. Before that,
 // they give up after a few attempts.
-func (q *Queue) attemptFailed(w *Waiter, r Reply, now time.Time) error {
+func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
 	// net.ErrClosed means that the client is being closed, which the next
 	// attempt will report.
-	if f := &q.failures; transport.IsOutage(r.Err) && !errors.Is(r.Err, net.ErrClosed) {
+	if f := &q.failures; transport.IsOutage(err) && !errors.Is(err, net.ErrClosed) {
 		f.repeated = f.outage != nil
-		f.outage, f.waiter = r.Err, w
+		f.outage, f.waiter = err, w
 	}
-	q.contended = q.contended || r.Opposed
 	if q.contended {
-		if !transport.IsOutage(r.Err) {
-			return r.Err
+		if !transport.IsOutage(err) {
+			return err
 		}
-	} else if w.tries++; w.tries >= transport.MaxAttempts || r.Permanent {
-		return r.Err
+	} else if w.tries++; w.tries >= transport.MaxAttempts || !Retryable(err) {
+		return err
 	}
 
-	callerSpecific := transport.MaybeCollateral(r.Err)
+	callerSpecific := transport.MaybeCollateral(err)
 	failedAlone := callerSpecific && w.unbatched
 	w.unbatched = callerSpecific && (q.contended || w.tries == transport.MaxAttempts-1)
 	// A shared waiter keeps trying: its failed attempt may have taken a permit.
@@ -60,7 +63,7 @@ func (q *Queue) attemptFailed(w *Waiter, r Reply, now time.Time) error {
 // A hook that rejects one caller looks like a dropped connection, which must
 // not change the order. So the other waiters take turns to probe Redis, without
 // a ticket. Only if one gets a reply and the head then fails again does that
-// one take over. The old head keeps its position, and its ticket stays valid.
+// one take over. The old head keeps its position in the local queue.
 func (q *Queue) bypassHead(now time.Time) bool {
 	f := &q.failures
 	if w := f.healthy; w != nil && !w.gone && w != q.head {

@@ -13,11 +13,11 @@ import (
 // called after Config is set and before any other method.
 func (ins *Inboxes) UseQuorum(nodes []transport.Subscriber) {
 	group, config := newInbox(&ins.Config), ins.Config
-	// One node cannot grant the lock, so every message is a request to retry.
+	// One node cannot grant the lock, so a grant becomes a request to retry.
 	// A message to a waiter's proxy (lua/lib/turns.lua) has a marker in front.
 	config.Received = func(payload string) {
 		token, _, _ := strings.Cut(strings.TrimPrefix(payload, protocol.RollMarker), " ")
-		if payload != token+" 0 0" { // only this form prompts a holder
+		if !strings.HasPrefix(payload, token+" 0 ") {
 			payload = token + " 0 -1"
 		}
 		ins.Received(payload)

@@ -18,13 +18,9 @@ const (
 // carry, if any, and the inbox to name in that ticket.
 func (q *Queue) beginHandoff(token string, now time.Time) (w *Waiter, inbox string) {
 	if q.holder == token {
-		q.measureRelease(now)
 		// A head that Redis has not heard of can be replaced at no cost.
 		if old := q.head; old != nil && old.state == relying && old.ticketed.IsZero() {
-			if best := q.choose(now); best != old {
-				old.park()
-				q.promote(best, now)
-			}
+			q.replaceHead(now)
 		}
 		q.holder, q.other = "", Holder{}
 	}
@@ -37,26 +33,18 @@ func (q *Queue) beginHandoff(token string, now time.Time) (w *Waiter, inbox stri
 		q.retryIn(w, turnPause, now)
 		return nil, ""
 	}
+	if q.yields(now) {
+		inbox = protocol.NoInbox
+	}
+	q.checked = now
 	w.expectGrant(inbox, now)
 	return w, inbox
 }
 
-// A HandoffResult describes what a release did with the ticket it carried.
-type HandoffResult struct {
-	Next      protocol.Next
-	Sent      time.Time     // when the release was sent
-	Fence     int64         // of the new holder
-	Holders   int           // see Grant
-	Server    int64         // server time in µs
-	Remaining time.Duration // of the lease, if another process got the lock
-	Value     string        // see Holder
-	Failed    bool          // the release got no reply
-}
-
 // endHandoff delivers the result of a handoff to w.
-func (q *Queue) endHandoff(w *Waiter, r HandoffResult, now time.Time) {
+func (q *Queue) endHandoff(w *Waiter, r protocol.ReleaseReply, err error, now time.Time) {
 	q.other = Holder{}
-	if r.Failed || r.Next == protocol.NextNobody {
+	if err != nil || r.Next == protocol.NextNobody {
 		w.prompt = FromHandoff
 		q.retryNow(w, now)
 		return
@@ -66,11 +54,11 @@ func (q *Queue) endHandoff(w *Waiter, r HandoffResult, now time.Time) {
 		w.give(Grant{Fence: r.Fence, Server: r.Server, Anchor: r.Sent, Source: FromHandoff, Holders: r.Holders})
 		return
 	}
-	q.other = Holder{now, r.Remaining, r.Fence, r.Value}
+	q.other = Holder{now, r.Left, r.Fence, r.Value}
 	if r.Next == protocol.NextQueued {
-		q.enqueued(w, registration{sent: r.Sent, server: r.Server}, r.Remaining, now)
+		q.enqueued(w, registration{sent: r.Sent, server: r.Server}, r.Server, r.Left, now)
 	} else {
-		q.unqueued(w, r.Remaining, now)
+		q.unqueued(w, r.Left, now)
 	}
 }
 

@@ -451,7 +451,7 @@ func (m *model) leave(s *world, t token, lock bool) {
 	if m.flaws.drainsLate {
 		d.waiters[t].grant = nil
 	}
-	late := d.queue.leave(d.waiter(t), exit{held: lock, own: true}, d.now)
+	late := d.queue.leave(d.waiter(t), Exit{Held: lock, Own: true}, d.now)
 	if next := d.queue.head; next != nil && m.flaws.leaveNoPromote {
 		next.due = time.Time{}
 	}
@@ -539,9 +539,13 @@ func (m *model) endHandoff(s *world, t token, r messageState, failed bool) {
 		d.waiters[t].urgent = false
 	}
 	next := [...]protocol.Next{nothing: protocol.NextNobody, granted: protocol.NextGranted, inQueue: protocol.NextQueued, refused: protocol.NextPassed}
-	d.queue.endHandoff(d.waiter(t), HandoffResult{
-		Next: next[r.res], Sent: d.at(r.late), Fence: 1, Server: serverTime(r.n), Remaining: -1, Failed: failed,
-	}, d.now)
+	var err error
+	if failed {
+		err = errModelReply
+	}
+	d.queue.endHandoff(d.waiter(t), protocol.ReleaseReply{
+		Next: next[r.res], Sent: d.at(r.late), Fence: 1, Server: serverTime(r.n), Left: -1,
+	}, err, d.now)
 	d.placed = r.place
 	d.done(s)
 	w.uncertain = w.uncertain || failed && !m.flaws.handoffForgotten
@@ -593,20 +597,20 @@ func (m *model) endAttempt(s *world, r messageState, err error) {
 	if m.flaws.urgencyForgotten {
 		d.waiters[r.tok].urgent = false
 	}
-	a := Reply{Sent: d.at(false), Server: serverTime(r.n), Remaining: -1, Err: err}
+	a := protocol.AcquireReply{Sent: d.at(false), Server: serverTime(r.n), Left: -1}
 	switch {
 	case err != nil:
 	case r.res == granted && r.late && !m.flaws.lateTrusted: // the key needs cleanup
 		w.uncertain = true
-		a.Err, a.Permanent = errModelLate, true
+		err = errModelLate
 	default:
-		a.Granted, a.Queued = r.res == granted, r.res == inQueue
+		a.Acquired, a.Queued = r.res == granted, r.res == inQueue
 	}
-	fatal := d.queue.endAttempt(d.waiter(r.tok), a, d.now)
+	fatal := d.queue.endAttempt(d.waiter(r.tok), a, err, d.now)
 	d.placed = r.place
 	d.done(s)
-	if a.Granted || fatal != nil {
-		m.leave(s, r.tok, a.Granted)
+	if a.Acquired || fatal != nil {
+		m.leave(s, r.tok, a.Acquired)
 	}
 }
 

@@ -1,211 +1,187 @@
 package waitq
 
 import (
-	"cmp"
-	"slices"
+	"hash/maphash"
 	"time"
 )
 
-// When calls with a timeout arrive faster than they can be served, the oldest
-// waiter is always about to give up. In strict order of arrival, every grant
-// would go to a waiter that has left by the time it arrives, and no work would
-// get done. So a queue whose waiters keep giving up predicts its next grant and
-// passes over those that will not last until then. They stay in the queue, and
-// are still served if there is no better candidate.
-
 const (
-	// overloadMisses is how many waiters must give up before any is passed over.
-	overloadMisses = 3
-	// recoveryGrants is how many grants without a miss end an overload.
-	recoveryGrants = 16
-
-	// minMargin is the part of the safety margin that covers scheduling delays.
-	minMargin = 2 * time.Millisecond
-	// maxMarginFactor caps the margin, in round trips. A grant is wasted only
-	// if its waiter leaves within a round trip of it, so more gains little.
-	maxMarginFactor = 16
+	// overloadStrikes is how many strikes make a name overloaded.
+	overloadStrikes = 3
+	// minCalm is the least time without a strike that ends an overload.
+	minCalm = 10 * time.Second
 )
 
-// overload holds the measurements of a queue whose waiters are giving up.
-type overload struct {
-	misses int // calls that ran out of time
-	streak int // grants since the last miss
+// load applies rule 2 to one name. A call that runs out of time is a strike,
+// if there has been a local grant since the last one.
+type load struct {
+	strikes int
+	until   time.Time // when the strikes are forgotten
+	stuck   bool      // no local grant since the last strike
 
-	waitingSince time.Time // start of the wait for the next grant
-	lastServed   time.Time // when the most recently served waiter had joined
-
-	intervals samples // time from one local grant to the next
-	holds     samples // time from a grant to its release
-	cancels   samples // age of the oldest waiter when canceled before any deadline
+	// patience is the age at which the last call was canceled. It reveals a
+	// timeout that no context states, such as that of an HTTP client.
+	patience time.Duration
 }
 
-// section describes the critical section of the waiter served last.
-// Of overlapping shared sections, one at a time is measured.
-type section struct {
-	start, finishBy time.Time
-	shared          string // the token, if the holder is shared
+func (l *load) overloaded(now time.Time) bool {
+	return l.strikes >= overloadStrikes && now.Before(l.until)
 }
 
-// choose returns the waiter that should be the head: the oldest that can be
-// served in time, or else a placeholder, or else the one with the latest
-// deadline. It returns nil if all waiters are canceled.
-func (q *Queue) choose(now time.Time) *Waiter {
-	w := q.waiters.first
-	for w != nil && w.canceled() {
-		w = w.next
+// missed records that w has run out of time.
+func (l *load) missed(w *Waiter, now time.Time) {
+	if !now.Before(l.until) {
+		*l = load{}
 	}
-	o := q.load
-	if o == nil || o.misses < overloadMisses {
-		return w
+	age := now.Sub(w.joined)
+	if !w.expired(now) {
+		l.patience = age
 	}
+	if !l.stuck {
+		l.strikes, l.until, l.stuck = l.strikes+1, now.Add(max(minCalm, 2*age)), true
+	}
+}
 
-	grant := now.Add(o.untilGrant(q.roundTrip, now))
-	_, hold, longest := o.holds.summary()
-	// Add a quarter, since aborted sections understate the time needed.
-	finish := grant.Add(min(longest, 4*hold) + hold/4)
-	minAge, maxAge := o.cancelAges()
-	fallback := w
-	for ; w != nil; w = w.next {
-		if w.canceled() {
-			continue
+// A stall is the time between two local grants. The calls that pile up behind
+// one slow holder are short of time even after it has left, and their misses
+// say nothing about the load.
+type stall struct{ from, to time.Time }
+
+// cost returns how much of its time w has lost to s.
+func (s stall) cost(w *Waiter) time.Duration { return s.to.Sub(later(s.from, w.joined)) }
+
+// excuses reports whether w has lost most of its time to s.
+func (s stall) excuses(w *Waiter, now time.Time) bool { return s.cost(w) > now.Sub(w.joined)/2 }
+
+// recordGrant records that the lock came to this process, which has waiters.
+func (q *Queue) recordGrant(now time.Time) {
+	if s, oldest := (stall{q.granted, now}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
+		q.stall = s
+	}
+	q.granted, q.load.stuck = now, false
+}
+
+// recordExit records the exit of w, which must still be in the list.
+func (q *Queue) recordExit(w *Waiter, now time.Time) {
+	counts := q.contended && !q.stall.excuses(w, now)
+	switch {
+	case w.served:
+		w.began, w.watched = now, counts && w.RunsFunc && w.Done != nil
+		q.recordGrant(now)
+	case !counts:
+	case w.expired(now), w.canceled() && (w == q.waiters.first || q.load.overloaded(now)):
+		q.load.missed(w, now) // a timeout would cancel the oldest first
+	}
+}
+
+// recordFinish records that w's function has ended. If waiting left it too little
+// time, that is a miss too: aborted functions can drain a queue so fast that no
+// call times out in it.
+func (q *Queue) recordFinish(w *Waiter, now time.Time) {
+	if w.canceled() && w.began.Sub(w.joined) >= now.Sub(w.began) {
+		q.load.missed(w, now)
+	}
+}
+
+// end returns when w is expected to give up, or zero for never. A call that is
+// still waiting long after others were canceled does not share their timeout.
+func (q *Queue) end(w *Waiter, now time.Time) time.Time {
+	if p := q.load.patience; w.Done != nil && now.Sub(w.joined) < 2*p {
+		if end := w.joined.Add(p); w.Deadline.IsZero() || end.Before(w.Deadline) {
+			return end
 		}
-		// An overtaken waiter stays late, so that a changing estimate does not
-		// shuffle the order.
-		w.late = w.late && w.joined.Before(o.lastServed) || expires(w.Deadline, grant) || expires(w.FinishBy, finish)
-		atRisk := w.Done != nil && finish.Sub(w.joined) >= minAge && now.Sub(w.joined) < maxAge
-		switch {
-		case !w.late && !atRisk:
-			return w
-		case fallback.late && (!w.late || w.Deadline.After(fallback.Deadline)):
-			fallback = w
-		}
 	}
-	if fallback != nil && fallback.late {
-		return cmp.Or(q.placeholder(now), fallback)
-	}
-	return fallback
+	return w.Deadline
 }
 
-// placeholder returns a waiter that will give up about halfway to the next
-// grant, or nil. It is for when a round of all processes takes longer than any
-// waiter has left. The newest waiter would then get the lock with no time to use
-// it, whereas a placeholder passes its place on to a call that arrives later.
-func (q *Queue) placeholder(now time.Time) (best *Waiter) {
-	_, interval, _ := q.load.intervals.summary()
-	half := (interval - now.Sub(q.load.waitingSince)) / 2
-	if half < 2*q.roundTrip+minMargin {
-		return nil // too late to swap tickets
+// halfTime returns when w will have used half of its time. It reports false if
+// rule 3 does not apply to w.
+func (q *Queue) halfTime(w *Waiter, now time.Time) (time.Time, bool) {
+	if !q.load.overloaded(now) {
+		return time.Time{}, false
 	}
+	end := q.end(w, now)
+	return w.joined.Add(end.Sub(w.joined) / 2), !end.IsZero()
+}
+
+// late reports whether w has used half of its time under overload.
+func (q *Queue) late(w *Waiter, now time.Time) bool {
+	half, ok := q.halfTime(w, now)
+	return ok && !now.Before(half)
+}
+
+// choose returns the waiter that should be the head, or nil if all are canceled.
+// That is the oldest, or under overload the one with the most time left. A call
+// without an end is never passed over, and passes only calls that are late.
+func (q *Queue) choose(now time.Time) (best *Waiter) {
+	overloaded := q.load.overloaded(now)
+	var bestEnd time.Time
 	for w := q.waiters.first; w != nil; w = w.next {
-		if expires(w.Deadline, now.Add(half)) && !w.canceled() && (best == nil || w.Deadline.After(best.Deadline)) {
-			best = w
+		switch end := q.end(w, now); {
+		case w.canceled():
+		case !overloaded || end.IsZero():
+			if best == nil || q.late(best, now) {
+				return w
+			}
+			return best
+		case end.After(bestEnd):
+			best, bestEnd = w, end
 		}
-	}
-	if best != nil && expires(best.Deadline, now.Add(q.roundTrip+minMargin)) {
-		return nil // it would leave before its ticket is queued
 	}
 	return best
 }
 
-// expires reports whether deadline is set and has passed at t.
-func expires(deadline, t time.Time) bool { return !deadline.IsZero() && !deadline.After(t) }
-
-// untilGrant returns the expected time until the next grant plus a margin. The
-// margin grows while the grant is overdue. Otherwise too low an estimate would
-// waste every grant, and never get a sample to correct it.
-func (o *overload) untilGrant(roundTrip time.Duration, now time.Time) time.Duration {
-	margin := roundTrip + minMargin
-	maxMargin := maxMarginFactor * max(roundTrip, minMargin)
-	if o.intervals.n == 0 {
-		return maxMargin
+// replaceHead makes the best waiter the head, which inherits the place in Redis.
+func (q *Queue) replaceHead(now time.Time) {
+	old, best := q.head, q.choose(now)
+	if best == old {
+		return
 	}
-	_, median, longest := o.intervals.summary()
-	left := median - now.Sub(o.waitingSince)
-	margin += 2 * max(longest-median, -left)
-	return max(left, 0) + min(margin, maxMargin)
+	if old.registered.none() && !old.urgent {
+		old.park()
+	} else {
+		q.retryNow(old, now) // to withdraw its ticket
+	}
+	q.promote(best, now)
 }
 
-// cancelAges returns the range of ages at which waiters are being canceled, or
-// zeros if there is no clear pattern. This reveals timeouts that the context
-// does not state, such as that of an HTTP client that hangs up.
-func (o *overload) cancelAges() (from, to time.Duration) {
-	shortest, median, longest := o.cancels.summary()
-	if o.cancels.n < maxSamples || longest-shortest > median/2 {
-		return 0, 0
-	}
-	return shortest, longest + minMargin
+// yields reports whether the head lets other processes go first, because a turn
+// would probably be wasted on it and on every waiter behind it. It then has no
+// ticket, and so gets the lock only if no other process waits.
+func (q *Queue) yields(now time.Time) bool {
+	return !q.head.WaitOnly && q.late(q.head, now) && q.late(q.waiters.last, now)
 }
 
-// measureExit records the exit of w, which must still be in the list.
-func (q *Queue) measureExit(w *Waiter, now time.Time) {
-	switch {
-	case w.served:
-		if !w.Shared {
-			q.section = section{start: now, finishBy: w.FinishBy}
-		} else if q.section.shared == "" || q.section.finishBy.IsZero() {
-			q.section = section{now, w.FinishBy, w.Token}
+// maxLoads is for how many names without a queue a Table remembers strikes.
+const maxLoads = 4096
+
+// loads keeps the strikes of names between calls. In a large fleet, each process
+// has a waiter only now and then. Keys can be long, so they are hashed.
+type loads map[uint64]load
+
+var keySeed = maphash.MakeSeed()
+
+// take removes and returns the load of key.
+func (ls loads) take(key string) (l load) {
+	if len(ls) > 0 {
+		hash := maphash.String(keySeed, key)
+		l = ls[hash]
+		delete(ls, hash)
+	}
+	return l
+}
+
+// keep stores the load of key if it still matters. If ls is full, it forgets any
+// other name.
+func (ls loads) keep(key string, l load) {
+	if l.strikes == 0 || time.Now().After(l.until) {
+		return
+	}
+	for other := range ls {
+		if len(ls) < maxLoads {
+			break
 		}
-		if o := q.load; o != nil {
-			o.intervals.add(now.Sub(o.waitingSince))
-			o.waitingSince, o.lastServed = now, w.joined
-			if o.streak++; o.streak >= recoveryGrants {
-				q.load = nil
-			}
-		}
-	case !q.contended:
-	case expires(w.Deadline, now):
-		q.miss(now)
-	case w.canceled() && (w == q.waiters.first || w == q.head):
-		q.miss(now)
-		// Waiters that are canceled together are no sign of a timeout.
-		if w.next != nil && !w.next.canceled() {
-			q.load.cancels.add(now.Sub(w.joined))
-		}
+		delete(ls, other)
 	}
-}
-
-// measureRelease records the end of the local holder's critical section. One
-// that outlasts its context counts as a miss: aborted sections can drain the
-// queue so fast that no waiter ever times out.
-func (q *Queue) measureRelease(now time.Time) {
-	if expires(q.section.finishBy, now) {
-		q.miss(now)
-	}
-	if q.load != nil && !q.section.start.IsZero() {
-		q.load.holds.add(now.Sub(q.section.start))
-	}
-	q.section = section{}
-}
-
-// miss records that a call ran out of time.
-func (q *Queue) miss(now time.Time) {
-	if q.load == nil {
-		q.load = &overload{waitingSince: now}
-	}
-	q.load.misses = min(q.load.misses+1, overloadMisses)
-	q.load.streak = 0
-}
-
-const maxSamples = 8
-
-// samples holds the latest measurements of a duration. Unlike a moving average,
-// their median is not thrown off by one very long hold.
-type samples struct {
-	values [maxSamples]time.Duration // newest first
-	n      int
-}
-
-func (s *samples) add(d time.Duration) {
-	copy(s.values[1:], s.values[:])
-	s.values[0], s.n = d, min(s.n+1, maxSamples)
-}
-
-// summary returns the minimum, median and maximum, or zeros if s is empty.
-func (s *samples) summary() (shortest, median, longest time.Duration) {
-	if s.n == 0 {
-		return 0, 0, 0
-	}
-	sorted := s.values
-	slices.Sort(sorted[:s.n])
-	return sorted[0], sorted[(s.n-1)/2], sorted[s.n-1]
+	ls[maphash.String(keySeed, key)] = l
 }

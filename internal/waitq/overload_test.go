@@ -1,87 +1,139 @@
 package waitq
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock/internal/protocol"
 )
 
 // addUntil adds a waiter whose deadline is in d.
 func (q *testQueue) addUntil(d time.Duration) *Waiter {
-	w := q.add("waiter")
-	w.Deadline = q.now.Add(d)
+	w := &Waiter{Token: "waiter", TTL: time.Minute, Deadline: q.now.Add(d)}
+	q.join(w, q.now)
 	return w
 }
 
-// queueWithMisses returns a held queue in which n waiters have timed out.
-func queueWithMisses(n int) *testQueue {
+func (q *testQueue) miss()  { q.remove(q.addUntil(0), Exit{Own: true}) }
+func (q *testQueue) serve() { q.remove(q.add("holder"), Exit{Held: true}) }
+
+// queueWithStrikes returns a held queue in which n waiters have timed out.
+func queueWithStrikes(n int) *testQueue {
 	q := newQueue()
 	q.inbox = liveInbox()
 	q.hold("holder", q.now)
 	for range n {
-		q.remove(q.addUntil(0), exit{own: true})
+		q.miss()
+		q.serve()
 	}
 	return q
 }
 
 func TestHandoffChoosesSuccessor(t *testing.T) {
-	const ms = time.Millisecond
+	const s, never = time.Second, 0
 	for name, c := range map[string]struct {
-		misses    int
-		deadlines []time.Duration
-		want      int
+		strikes int
+		limits  []time.Duration // one second has passed
+		want    int
 	}{
-		"strict order without overload": {overloadMisses - 1, []time.Duration{ms, time.Hour}, 0},
-		"oldest with enough time":       {overloadMisses, []time.Duration{ms, time.Second, time.Hour}, 1},
-		"latest deadline if all late":   {overloadMisses, []time.Duration{ms, 3 * ms, 2 * ms}, 1},
+		"strict order without overload":     {overloadStrikes - 1, []time.Duration{3 * s, 9 * s}, 0},
+		"most time left":                    {overloadStrikes, []time.Duration{3 * s, 9 * s, 5 * s}, 1},
+		"oldest of equals":                  {overloadStrikes, []time.Duration{3 * s, 3 * s}, 0},
+		"no end is never passed over":       {overloadStrikes, []time.Duration{never, time.Hour, never}, 0},
+		"no end passes a late call":         {overloadStrikes, []time.Duration{2 * s, never, time.Hour}, 1},
+		"no end does not pass a timely one": {overloadStrikes, []time.Duration{3 * s, never}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			q := queueWithMisses(c.misses)
+			q := queueWithStrikes(c.strikes)
 			var waiters []*Waiter
-			for _, d := range c.deadlines {
-				waiters = append(waiters, q.addUntil(d))
+			for _, d := range c.limits {
+				if d == never {
+					waiters = append(waiters, q.add("patient"))
+				} else {
+					waiters = append(waiters, q.addUntil(d))
+				}
 			}
-			next, _ := q.beginHandoff("holder", q.now)
+			next, _ := q.beginHandoff("holder", q.now.Add(time.Second))
 			require.Same(t, waiters[c.want], next)
 		})
 	}
 }
 
-func TestPassedOverWaiterIsServedIfTimeRemains(t *testing.T) {
-	q := queueWithMisses(overloadMisses)
-	late, patient := q.addUntil(time.Millisecond), q.add("patient")
-	q.beginHandoff("holder", q.now)
-	requireParked(t, late)
-	q.remove(patient, exit{held: true})
-	require.Same(t, late, q.head)
+func TestMissesWithoutGrantsAreNoOverload(t *testing.T) {
+	q := queueWithStrikes(0)
+	for range 100 {
+		q.miss()
+	}
+	require.False(t, q.load.overloaded(q.now))
+}
+
+func TestBacklogOfASlowHolderIsNoOverload(t *testing.T) {
+	q := queueWithStrikes(0)
+	var backlog []*Waiter
+	for range 20 {
+		backlog = append(backlog, q.addUntil(time.Second))
+	}
+	q.now = q.now.Add(time.Second)
+	for i, w := range backlog {
+		q.remove(w, Exit{Held: i%2 == 0, Own: true})
+	}
+	require.False(t, q.load.overloaded(q.now))
 }
 
 func TestOverloadEnds(t *testing.T) {
-	q := queueWithMisses(overloadMisses)
-	for range recoveryGrants {
-		q.remove(q.add("holder"), exit{held: true})
-	}
-	first := q.addUntil(time.Microsecond)
-	q.add("patient")
-	next, _ := q.beginHandoff("holder", q.now)
-	require.Same(t, first, next)
+	q := queueWithStrikes(overloadStrikes)
+	require.True(t, q.load.overloaded(q.now.Add(minCalm-1)))
+	q.now = q.now.Add(minCalm)
+	require.False(t, q.load.overloaded(q.now))
+	q.miss()
+	require.False(t, q.load.overloaded(q.now), "the count starts again")
 }
 
-func TestMarginGrowsWhileGrantIsOverdue(t *testing.T) {
-	const rtt = 5 * time.Millisecond
-	now := time.Now()
-	o := overload{waitingSince: now}
-	o.intervals.add(rtt)
-	require.Less(t, o.untilGrant(rtt, now), 3*rtt)
-	require.Greater(t, o.untilGrant(rtt, now.Add(4*rtt)), 6*rtt)
-	require.Equal(t, maxMarginFactor*rtt, o.untilGrant(rtt, now.Add(time.Hour)))
+func TestLateHeadLeavesItsPlaceToANewerWaiter(t *testing.T) {
+	q := queueWithStrikes(overloadStrikes)
+	q.lost("holder", q.now)
+	old := q.addUntil(100 * time.Millisecond)
+	q.attempt(old, answer{Queued: true, Server: 1000})
+	q.requireDue(t, old, 50*time.Millisecond, 50*time.Millisecond)
+
+	q.now = old.due
+	sent := q.attempt(old, answer{})
+	require.Equal(t, protocol.NoInbox, sent.Inbox)
+	require.Equal(t, q.inbox.ID, sent.Stale)
+	require.Equal(t, polling, old.state)
+
+	fresh := q.addUntil(100 * time.Millisecond)
+	requireParked(t, old)
+	require.EqualValues(t, 1000, q.attempt(fresh, answer{Queued: true}).Place)
+	q.remove(fresh, Exit{Held: true})
+	require.Same(t, old, q.head, "it may still be served")
+}
+
+func TestWaitLimitAloneDoesNotYield(t *testing.T) {
+	q := queueWithStrikes(overloadStrikes)
+	q.addUntil(time.Second).WaitOnly = true
+	_, inbox := q.beginHandoff("holder", q.now.Add(time.Second-1))
+	require.Equal(t, q.inbox.ID, inbox)
+}
+
+func TestLoadsAreBounded(t *testing.T) {
+	ls, l := make(loads), load{strikes: 1, until: time.Now().Add(time.Hour)}
+	for i := range 2 * maxLoads {
+		ls.keep(strconv.Itoa(i), l)
+	}
+	require.Len(t, ls, maxLoads)
+	require.Equal(t, l, ls.take(strconv.Itoa(2*maxLoads-1)))
+	ls.keep("calm", load{strikes: 1, until: time.Now().Add(-time.Second)})
+	require.Zero(t, ls.take("calm"))
 }
 
 func TestCanceledWaiterGetsNoGrant(t *testing.T) {
 	done := make(chan struct{})
 	close(done)
-	q := queueWithMisses(0)
+	q := queueWithStrikes(0)
 	a, b := q.add("a"), q.add("b")
 	a.Done = done
 	next, _ := q.beginHandoff("holder", q.now)
@@ -91,20 +143,6 @@ func TestCanceledWaiterGetsNoGrant(t *testing.T) {
 	next, _ = q.beginHandoff("holder", q.now)
 	require.Nil(t, next, "a retried release")
 	q.pushed(b, Grant{Fence: 1, Server: 1}, q.now)
-	require.Nil(t, q.remove(b, exit{own: true}))
+	require.Nil(t, q.remove(b, Exit{Own: true}))
 	q.requireDue(t, q.add("c"), 0, 0)
-}
-
-func TestPlaceholderBridgesLongRound(t *testing.T) {
-	const ms = time.Millisecond
-	q := queueWithMisses(overloadMisses)
-	q.load.intervals.add(200 * ms)
-	q.addUntil(10 * ms)
-	halfway := q.addUntil(90 * ms)
-	q.addUntil(199 * ms)
-	require.Same(t, halfway, q.choose(q.now))
-
-	q.now = halfway.Deadline
-	fresh := q.addUntil(200 * ms)
-	require.Same(t, fresh, q.choose(q.now))
 }

@@ -22,13 +22,17 @@ type Queue struct {
 
 	inbox   *Inbox    // receives the head's grants; nil if unneeded or unknown
 	place   int64     // score of this process in the Redis queue, or 0
+	placed  time.Time // when the request that took that place was sent
 	polling time.Time // since when tickets have gone unqueued despite an inbox
+	checked time.Time // when the lock was last asked for or granted
 
 	longReported bool          // a long wait has been logged
 	roundTrip    time.Duration // of the last request that got a reply
 	failures     failures
-	section      section
-	load         *overload // nil unless a waiter has given up recently
+
+	load    load
+	granted time.Time // of the last local grant
+	stall   stall     // the longest that the oldest waiter has sat through
 }
 
 // effects is the work that an event leaves for the Table.
@@ -37,10 +41,7 @@ type effects struct {
 	wake  *Waiter       // another waiter to wake, or nil
 	after time.Duration // delay for wake
 
-	queued, missed *Inbox    // inbox of a ticket that was, or was not, queued
-	sent           time.Time // when that ticket was sent
-	persistent     bool      // tickets have gone unqueued for a while
-	pollingSince   time.Time // zero unless the queue is polling
+	polls bool // the head polls although there is an inbox
 }
 
 // empty reports whether the queue can be discarded.
@@ -58,14 +59,14 @@ const localWait = 25 * time.Millisecond
 func (q *Queue) join(w *Waiter, now time.Time) {
 	w.queue, w.joined, w.state, w.clockJumps = q, now, parked, w.currentJumps()
 	q.waiters.add(w)
-	if q.head == nil {
-		if q.load != nil {
-			q.load.waitingSince = now
-		}
+	switch {
+	case q.head == nil:
 		q.promote(w, now)
 		q.retryIn(w, min(w.due.Sub(now), localWait), now)
-	} else if q.joinsReaders(w) {
+	case q.joinsReaders(w):
 		q.retryNow(w, now)
+	case q.late(q.head, now) && !q.head.WaitOnly:
+		q.replaceHead(now)
 	}
 }
 
@@ -86,23 +87,22 @@ func (q *Queue) promote(w *Waiter, now time.Time) {
 	}
 }
 
-// exit describes why a waiter leaves.
-type exit struct {
-	held bool  // it has the lock
-	err  error // why it does not
-	own  bool  // err is specific to this caller, not a failure of Redis
+// An Exit describes why a waiter leaves.
+type Exit struct {
+	Held bool  // it has the lock
+	Err  error // why it does not
+	Own  bool  // Err is specific to this caller, not a failure of Redis
 }
 
-// leave removes w. If w is giving up but has already received a valid grant,
-// leave returns the grant and w holds the lock.
-func (q *Queue) leave(w *Waiter, e exit, now time.Time) (late *Grant) {
-	if !e.held {
+// leave implements [Table.Leave].
+func (q *Queue) leave(w *Waiter, e Exit, now time.Time) (late *Grant) {
+	if !e.Held {
 		if late = w.takeGrant(); late != nil && !w.Trusts(*late, now) {
 			late = nil
 		}
 	}
-	w.gone, w.served = true, e.held || late != nil
-	q.measureExit(w, now)
+	w.gone, w.served = true, e.Held || late != nil
+	q.recordExit(w, now)
 	q.waiters.remove(w)
 	if w.served {
 		if w.Shared { // the next waiter may fit too, and must not wait for a handoff
@@ -115,25 +115,28 @@ func (q *Queue) leave(w *Waiter, e exit, now time.Time) (late *Grant) {
 	if q.turn.IsZero() {
 		q.turn = now
 	}
-	if w.served || q.waiters.first == nil {
-		q.place = 0
-	}
 	if q.head == w {
 		next := q.choose(now)
-		if w.served && w.last.Holders > 0 {
-			q.admit(next, w.last, now)
+		if w.served && w.last.Holders > 0 && next != nil {
+			if w.isReader() {
+				q.admitReaders(w, now)
+			}
+			q.admitPermits(next, w.last.Holders, now)
 		}
 		q.promote(next, now)
 	}
-	if !w.served && !q.contended && !e.own {
-		q.spreadFailure(e.err, now)
+	if w.served || q.waiters.first == nil {
+		q.place = 0
+	}
+	if !w.served && !q.contended && !e.Own {
+		q.spreadFailure(e.Err, now)
 	}
 	return late
 }
 
 // hold records that a local token holds the lock.
 func (q *Queue) hold(token string, now time.Time) {
-	q.holder, q.other = token, Holder{}
+	q.holder, q.other, q.checked = token, Holder{}, now
 	q.seenHeld()
 	if q.turn.IsZero() {
 		q.turn = now

@@ -1,6 +1,7 @@
 package waitq
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"testing"
@@ -39,16 +40,22 @@ func (q *testQueue) add(token string) *Waiter {
 	return w
 }
 
-func (q *testQueue) remove(w *Waiter, e exit) *Grant { return q.leave(w, e, q.now) }
+func (q *testQueue) remove(w *Waiter, e Exit) *Grant { return q.leave(w, e, q.now) }
+
+type answer = protocol.AcquireReply
 
 // attempt runs an attempt by w. The holder's lease defaults to an hour.
-func (q *testQueue) attempt(w *Waiter, a Reply) Attempt {
+func (q *testQueue) attempt(w *Waiter, r answer) Attempt {
 	sent := q.beginAttempt(w, q.inbox, q.now)
-	a.Sent = q.now
-	if a.Remaining == 0 {
-		a.Remaining = time.Hour
-	}
-	q.endAttempt(w, a, q.now)
+	r.Sent, r.Left = q.now, cmp.Or(r.Left, time.Hour)
+	q.endAttempt(w, r, nil, q.now)
+	return sent
+}
+
+// fail runs an attempt by w that ends with err, or is refused if that is nil.
+func (q *testQueue) fail(w *Waiter, err error) Attempt {
+	sent := q.beginAttempt(w, q.inbox, q.now)
+	q.endAttempt(w, answer{Sent: q.now, Left: time.Hour}, err, q.now)
 	return sent
 }
 
@@ -86,7 +93,7 @@ func TestOnlyHeadAttempts(t *testing.T) {
 	q.requireDue(t, a, 0, 0)
 	requireParked(t, b)
 
-	require.Nil(t, q.remove(a, exit{err: io.EOF, own: true}))
+	require.Nil(t, q.remove(a, Exit{Err: io.EOF, Own: true}))
 	require.Equal(t, attempting, b.state)
 	q.requireDue(t, b, 0, 0)
 }
@@ -99,7 +106,7 @@ func TestHeadReliesOnLocalHolder(t *testing.T) {
 	q.requireDue(t, b, localWait, localWait)
 	requireParked(t, c)
 
-	q.remove(b, exit{held: true})
+	q.remove(b, Exit{Held: true})
 	require.Equal(t, relying, c.state)
 	q.requireDue(t, c, minCheckPause-minCheckPause/8-1, minCheckPause)
 }
@@ -107,9 +114,9 @@ func TestHeadReliesOnLocalHolder(t *testing.T) {
 func TestExitBehindHeadLeavesHeadAlone(t *testing.T) {
 	q := newQueue()
 	a, b := q.add("a"), q.add("b")
-	q.attempt(a, Reply{Queued: true})
+	q.attempt(a, answer{Queued: true})
 	due := a.due
-	q.remove(b, exit{err: io.EOF, own: true})
+	q.remove(b, Exit{Err: io.EOF, Own: true})
 	require.Equal(t, queued, a.state)
 	require.Equal(t, due, a.due)
 }
@@ -117,14 +124,14 @@ func TestExitBehindHeadLeavesHeadAlone(t *testing.T) {
 // Waiters must not discover an outage one timeout at a time.
 func TestEarlyFailureSpreadsToOtherWaiters(t *testing.T) {
 	for name, c := range map[string]struct {
-		exit           exit
+		exit           Exit
 		contended      bool
 		fails, retries bool
 	}{
-		"common to all":          {exit: exit{err: loading}, fails: true},
-		"possibly common":        {exit: exit{err: io.EOF}, retries: true},
-		"specific to the caller": {exit: exit{err: io.EOF, own: true}},
-		"lock seen held":         {exit: exit{err: loading}, contended: true},
+		"common to all":          {exit: Exit{Err: loading}, fails: true},
+		"possibly common":        {exit: Exit{Err: io.EOF}, retries: true},
+		"specific to the caller": {exit: Exit{Err: io.EOF, Own: true}},
+		"lock seen held":         {exit: Exit{Err: loading}, contended: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			q := newQueue()
@@ -153,11 +160,11 @@ func TestLongWaitIsReportedOnce(t *testing.T) {
 	q.now = q.now.Add(LongWait)
 	require.True(t, q.waitsLong())
 	require.False(t, q.waitsLong())
-	q.remove(a, exit{held: true})
+	q.remove(a, Exit{Held: true})
 	require.False(t, q.waitsLong(), "a also waited long")
 	b.joined = q.now
-	q.remove(b, exit{held: true})
-	q.remove(c, exit{held: true}) // this wait was not reported
+	q.remove(b, Exit{Held: true})
+	q.remove(c, Exit{Held: true}) // this wait was not reported
 	require.True(t, q.waitsLong())
 }
 
@@ -166,24 +173,24 @@ func TestNextHeadInheritsPlace(t *testing.T) {
 	q.inbox = liveInbox()
 	q.hold("holder", q.now) // keeps the queue alive without waiters
 	a, b := q.add("a"), q.add("b")
-	sent := q.attempt(a, Reply{Queued: true, Server: 1000})
+	sent := q.attempt(a, answer{Queued: true, Server: 1000})
 	require.Equal(t, q.inbox.ID, sent.Inbox)
 	require.Zero(t, sent.Place, "starts at the back")
-	require.Equal(t, int64(1000), q.attempt(a, Reply{Queued: true, Server: 2000}).Place)
+	require.Equal(t, int64(1000), q.attempt(a, answer{Queued: true, Server: 2000}).Place)
 
-	q.remove(a, exit{err: io.EOF, own: true})
-	require.Equal(t, int64(1000), q.attempt(b, Reply{Queued: true, Server: 3000}).Place)
-	q.remove(b, exit{err: io.EOF, own: true})
-	require.Zero(t, q.attempt(q.add("c"), Reply{Queued: true, Server: 4000}).Place, "an empty queue loses its place")
+	q.remove(a, Exit{Err: io.EOF, Own: true})
+	require.Equal(t, int64(1000), q.attempt(b, answer{Queued: true, Server: 3000}).Place)
+	q.remove(b, Exit{Err: io.EOF, Own: true})
+	require.Zero(t, q.attempt(q.add("c"), answer{Queued: true, Server: 4000}).Place, "an empty queue loses its place")
 }
 
 func TestGrantUsesUpPlace(t *testing.T) {
 	q := newQueue()
 	q.inbox = liveInbox()
 	a, b := q.add("a"), q.add("b")
-	q.attempt(a, Reply{Queued: true, Server: 1000})
-	q.remove(a, exit{held: true})
-	require.Zero(t, q.attempt(b, Reply{Queued: true}).Place)
+	q.attempt(a, answer{Queued: true, Server: 1000})
+	q.remove(a, Exit{Held: true})
+	require.Zero(t, q.attempt(b, answer{Queued: true}).Place)
 }
 
 // After a slot migration, the ticket for the old inbox is withdrawn once.
@@ -192,43 +199,37 @@ func TestNewInboxReplacesTicket(t *testing.T) {
 	first, second := liveInbox(), liveInbox()
 	w := q.add("a")
 	q.inbox = first
-	require.Empty(t, q.attempt(w, Reply{Queued: true}).Stale)
-	require.Same(t, first, q.fx.queued)
-	require.Empty(t, q.attempt(w, Reply{Queued: true}).Stale)
+	sent := q.attempt(w, answer{Queued: true})
+	require.Empty(t, sent.Stale)
+	require.Same(t, first, sent.via)
+	require.Empty(t, q.attempt(w, answer{Queued: true}).Stale)
 	q.inbox = nil
 	q.turn = q.now
 	q.beginHandoff("undone", q.now)
 	q.inbox = first
-	require.Empty(t, q.attempt(w, Reply{Queued: true}).Stale, "a release without an inbox has queued nothing")
+	require.Empty(t, q.attempt(w, answer{Queued: true}).Stale, "a release without an inbox has queued nothing")
 	q.inbox = second
-	require.Equal(t, first.ID, q.attempt(w, Reply{Err: io.EOF}).Stale)
-	require.Equal(t, first.ID, q.attempt(w, Reply{Queued: true}).Stale, "the first try may not have been executed")
-	require.Empty(t, q.attempt(w, Reply{Queued: true}).Stale)
+	require.Equal(t, first.ID, q.fail(w, io.EOF).Stale)
+	require.Equal(t, first.ID, q.attempt(w, answer{Queued: true}).Stale, "the first try may not have been executed")
+	require.Empty(t, q.attempt(w, answer{Queued: true}).Stale)
 }
 
 func TestUnqueuedTicketsAreReported(t *testing.T) {
 	q := newQueue()
 	q.inbox = liveInbox()
 	w := q.add("a")
-	q.attempt(w, Reply{Queued: true, Server: 1000})
+	q.attempt(w, answer{Queued: true, Server: 1000})
 	began := q.now
-	for _, c := range []struct {
-		after      time.Duration
-		persistent bool
-	}{{0, false}, {warnMisplacedAfter - 1, false}, {warnMisplacedAfter, true}} {
-		q.now = began.Add(c.after)
+	for range 3 {
 		q.fx = effects{}
-		q.attempt(w, Reply{})
-		require.Same(t, q.inbox, q.fx.missed)
-		require.Equal(t, q.now, q.fx.sent)
-		require.Equal(t, c.persistent, q.fx.persistent)
-		require.Equal(t, began, q.fx.pollingSince)
+		require.Same(t, q.inbox, q.attempt(w, answer{}).via)
+		require.True(t, q.fx.polls)
+		require.Equal(t, began, q.polling)
 		require.Equal(t, polling, w.state)
+		q.now = q.now.Add(time.Second)
 	}
-	require.EqualValues(t, 1000, q.attempt(w, Reply{Queued: true}).Place, "it returns to its place")
-	q.fx = effects{}
-	q.attempt(w, Reply{})
-	require.False(t, q.fx.persistent, "it was queued meanwhile")
+	require.EqualValues(t, 1000, q.attempt(w, answer{Queued: true}).Place, "it returns to its place")
+	require.Zero(t, q.polling)
 }
 
 func TestReplyDoesNotPostponeUrgentRetry(t *testing.T) {
@@ -236,9 +237,9 @@ func TestReplyDoesNotPostponeUrgentRetry(t *testing.T) {
 	w := q.add("a")
 	q.beginAttempt(w, nil, q.now)
 	q.retryNow(w, q.now)
-	q.endAttempt(w, Reply{Sent: q.now, Queued: true, Remaining: time.Hour}, q.now)
+	q.endAttempt(w, answer{Sent: q.now, Queued: true, Left: time.Hour}, nil, q.now)
 	q.requireDue(t, w, 0, 0)
-	q.attempt(w, Reply{Queued: true})
+	q.attempt(w, answer{Queued: true})
 	q.requireDue(t, w, time.Millisecond, minCheckPause)
 	q.retryNow(w, q.now)
 	require.Equal(t, attempting, w.state)
@@ -285,7 +286,7 @@ func TestOnlyHeadSendsTicket(t *testing.T) {
 	w := q.add("b")
 	require.Equal(t, Attempt{Expecting: true}, q.beginAttempt(w, q.inbox, q.now))
 	require.NotNil(t, w.Wake())
-	q.endAttempt(w, Reply{Remaining: time.Hour}, q.now)
+	q.endAttempt(w, answer{Left: time.Hour}, nil, q.now)
 	requireParked(t, w)
 }
 
@@ -294,13 +295,13 @@ func TestUnqueuedWaiterPolls(t *testing.T) {
 	w := q.add("a")
 	for range 3 {
 		for _, longest := range []time.Duration{1, 2, 4, 8} {
-			q.attempt(w, Reply{})
+			q.attempt(w, answer{})
 			require.Equal(t, polling, w.state)
 			q.requireDue(t, w, longest*transport.MinBackoff/2, longest*transport.MinBackoff)
 		}
-		q.attempt(w, Reply{Queued: true}) // resets the backoff
+		q.attempt(w, answer{Queued: true}) // resets the backoff
 	}
-	q.attempt(w, Reply{Remaining: time.Millisecond})
+	q.attempt(w, answer{Left: time.Millisecond})
 	q.requireDue(t, w, time.Millisecond, 7*time.Millisecond)
 }
 
@@ -310,7 +311,7 @@ func TestEarlyFailureIsRetriedThenReturned(t *testing.T) {
 	for try := range transport.MaxAttempts {
 		sent := q.beginAttempt(w, nil, q.now)
 		require.Equal(t, try == transport.MaxAttempts-1, sent.Unbatched, "only the last attempt is unbatched")
-		err := q.endAttempt(w, Reply{Err: io.EOF}, q.now)
+		err := q.endAttempt(w, answer{}, io.EOF, q.now)
 		if try == transport.MaxAttempts-1 {
 			require.ErrorIs(t, err, io.EOF)
 			return
@@ -324,9 +325,9 @@ func TestServerErrorKeepsBatching(t *testing.T) {
 	q := newQueue()
 	w := q.add("a")
 	q.contended = true
-	q.attempt(w, Reply{Err: loading})
-	require.False(t, q.attempt(w, Reply{Err: io.EOF}).Unbatched)
-	require.True(t, q.attempt(w, Reply{Queued: true}).Unbatched)
+	q.fail(w, loading)
+	require.False(t, q.fail(w, io.EOF).Unbatched)
+	require.True(t, q.attempt(w, answer{Queued: true}).Unbatched)
 	require.False(t, q.beginAttempt(w, nil, q.now).Unbatched)
 }
 
@@ -335,23 +336,23 @@ func TestConnectionErrorsKeepOrder(t *testing.T) {
 		q := newQueue()
 		q.inbox = liveInbox()
 		a, b, c := q.add("a"), q.add("b"), q.add("c")
-		q.attempt(a, Reply{Queued: true})
+		q.attempt(a, answer{Queued: true})
 		for i := range failures {
-			q.attempt(a, Reply{Err: io.EOF})
+			q.fail(a, io.EOF)
 			for _, w := range []*Waiter{b, c} {
 				if _, due := q.next(w, q.now); due {
-					r := Reply{Err: io.EOF}
+					err := io.EOF
 					if i == failures-1 {
-						r.Err = nil // the probe is the first to see Redis recover
+						err = nil // the probe is the first to see Redis recover
 					}
-					require.Empty(t, q.attempt(w, r).Inbox, "a probe has no ticket")
+					require.Empty(t, q.fail(w, err).Inbox, "a probe has no ticket")
 				}
 			}
 		}
-		q.attempt(a, Reply{Queued: true})
+		q.attempt(a, answer{Queued: true})
 		for _, w := range []*Waiter{a, b, c} {
 			require.Same(t, w, q.head, "after %d failures", failures)
-			q.remove(w, exit{held: true})
+			q.remove(w, Exit{Held: true})
 		}
 	}
 }
@@ -361,25 +362,25 @@ func TestRejectedHeadIsBypassed(t *testing.T) {
 	q := newQueue()
 	a, b, c := q.add("a"), q.add("b"), q.add("c")
 	q.contended = true
-	q.attempt(a, Reply{Err: loading})
-	q.attempt(a, Reply{Err: loading})
-	q.attempt(a, Reply{Err: io.EOF})
+	q.fail(a, loading)
+	q.fail(a, loading)
+	q.fail(a, io.EOF)
 	requireParked(t, b)
 
-	q.attempt(a, Reply{Err: io.EOF})
+	q.fail(a, io.EOF)
 	q.requireDue(t, b, 0, 0)
-	q.attempt(b, Reply{Err: io.EOF})
+	q.fail(b, io.EOF)
 	requireParked(t, b)
-	q.attempt(a, Reply{Err: io.EOF})
+	q.fail(a, io.EOF)
 	q.requireDue(t, c, 0, 0)
-	q.attempt(c, Reply{})
+	q.attempt(c, answer{})
 	require.Same(t, a, q.head)
 
-	q.attempt(a, Reply{Err: io.EOF})
+	q.fail(a, io.EOF)
 	require.Same(t, c, q.head)
 	requireParked(t, a)
 	q.requireDue(t, c, 0, 0)
-	q.remove(c, exit{held: true})
+	q.remove(c, Exit{Held: true})
 	require.Same(t, a, q.head, "a keeps its position")
 }
 
@@ -387,7 +388,7 @@ func TestWaiterBehindSharedHolderAttemptsAtOnce(t *testing.T) {
 	q := newQueue()
 	a, b, c := q.add("a"), q.add("b"), q.add("c")
 	a.Shared = true
-	q.remove(a, exit{held: true})
+	q.remove(a, Exit{Held: true})
 	require.Empty(t, q.holder)
 	q.requireDue(t, b, 0, 0)
 	requireParked(t, c)
@@ -405,7 +406,7 @@ func TestOutageIsRecorded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			q := newQueue()
 			w := q.add("a")
-			q.attempt(w, Reply{Err: c.err})
+			q.fail(w, c.err)
 			_, outage := q.lastReply(w)
 			if c.outage {
 				require.ErrorIs(t, outage, c.err)
@@ -420,9 +421,9 @@ func TestOutageIsRecorded(t *testing.T) {
 func TestOutageWarnings(t *testing.T) {
 	q := newQueue()
 	w := q.add("a")
-	q.attempt(w, Reply{Holder: Holder{Value: "other"}})
+	q.attempt(w, answer{Named: true, Value: "other"})
 	after := func(err error) error {
-		q.attempt(w, Reply{Err: err})
+		q.fail(w, err)
 		return q.newOutage()
 	}
 	require.NoError(t, after(io.EOF))
@@ -440,10 +441,10 @@ func TestOutageWarnings(t *testing.T) {
 func TestFailureKeepsKnownHolder(t *testing.T) {
 	q := newQueue()
 	w := q.add("a")
-	q.attempt(w, Reply{Holder: Holder{Value: "other"}})
-	q.attempt(w, Reply{Err: io.EOF})
+	q.attempt(w, answer{Named: true, Value: "other"})
+	q.fail(w, io.EOF)
 	require.Equal(t, "other", q.other.Value)
-	q.remove(w, exit{held: true})
+	q.remove(w, Exit{Held: true})
 	require.Zero(t, q.other)
 }
 
@@ -462,7 +463,7 @@ func TestHandoffsPauseWithoutInbox(t *testing.T) {
 	require.Nil(t, next)
 	q.requireDue(t, w, turnPause, turnPause)
 
-	q.remove(w, exit{held: true}) // a new turn
+	q.remove(w, Exit{Held: true}) // a new turn
 	w = q.add("b")
 	next, _ = q.beginHandoff("a", q.now)
 	require.Same(t, w, next)
@@ -481,29 +482,33 @@ func TestHandoffAfterHeadGivesUp(t *testing.T) {
 	q := newQueue()
 	a, b := q.add("a"), q.add("b")
 	q.beginAttempt(a, nil, q.now)
-	q.remove(a, exit{err: io.EOF, own: true})
+	q.remove(a, Exit{Err: io.EOF, Own: true})
 	next, _ := q.beginHandoff("a", q.now)
 	require.Same(t, b, next)
 }
 
 func TestHandoffResults(t *testing.T) {
 	for name, c := range map[string]struct {
-		result HandoffResult
+		result protocol.ReleaseReply
 		state  state
 		most   time.Duration
 	}{
-		"no reply":                    {HandoffResult{Failed: true}, attempting, 0},
-		"ticket unused":               {HandoffResult{}, attempting, 0},
-		"queued":                      {HandoffResult{Next: protocol.NextQueued, Remaining: time.Hour}, queued, minCheckPause},
-		"queued behind a short lease": {HandoffResult{Next: protocol.NextQueued, Remaining: time.Millisecond}, queued, 7 * time.Millisecond},
-		"not queued":                  {HandoffResult{Next: protocol.NextPassed, Remaining: time.Hour}, polling, transport.MinBackoff},
+		"no reply":                    {protocol.ReleaseReply{Next: protocol.NextGranted}, attempting, 0},
+		"ticket unused":               {protocol.ReleaseReply{}, attempting, 0},
+		"queued":                      {protocol.ReleaseReply{Next: protocol.NextQueued, Left: time.Hour}, queued, minCheckPause},
+		"queued behind a short lease": {protocol.ReleaseReply{Next: protocol.NextQueued, Left: time.Millisecond}, queued, 7 * time.Millisecond},
+		"not queued":                  {protocol.ReleaseReply{Next: protocol.NextPassed, Left: time.Hour}, polling, transport.MinBackoff},
 	} {
 		t.Run(name, func(t *testing.T) {
 			q := newQueue()
 			q.hold("holder", q.now)
 			w := q.add("a")
 			q.beginHandoff("holder", q.now)
-			q.endHandoff(w, c.result, q.now)
+			var err error
+			if name == "no reply" {
+				err = io.EOF
+			}
+			q.endHandoff(w, c.result, err, q.now)
 			require.Equal(t, c.state, w.state)
 			q.requireDue(t, w, min(c.most, time.Millisecond), c.most)
 		})
@@ -539,7 +544,7 @@ func TestInboxChangeTriggersRetry(t *testing.T) {
 			q := newQueue()
 			q.inbox = liveInbox()
 			w := q.add("a")
-			q.attempt(w, Reply{Queued: c.queued})
+			q.attempt(w, answer{Queued: c.queued})
 			if c.held {
 				q.hold("holder", q.now)
 			}

@@ -19,61 +19,63 @@ func (q *Queue) joinsReaders(w *Waiter) bool {
 
 func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
 
-// admit starts the attempts of the shared waiters from w on that fit beside the
-// holders that g reports. Each sends its time of arrival, so that it goes ahead
-// of exactly those tickets that came later. A quorum queues it at the back.
-//
-// Under overload, a waiter that has a deadline and does not fit queues at the
-// back instead. Processes then take turns, which lets choose predict the wait.
-func (q *Queue) admit(w *Waiter, g Grant, now time.Time) {
-	overloaded := q.load != nil && q.load.misses >= overloadMisses
-	for holders := g.Holders; w != nil && w.Shared && w.state == parked && w.ticketed.IsZero(); w = w.next {
-		full := w.Limit > 0 && holders >= w.Limit
-		if !full || !overloaded || w.Deadline.IsZero() {
-			w.arrival = g.Server - g.Anchor.Sub(w.joined).Microseconds()
-		}
-		if full {
+// admitReaders starts the attempts of the readers that have waited together with
+// served, up to the first writer that may not be passed over. Each sends its time
+// of arrival, so that it goes ahead of exactly those tickets that came later. A
+// quorum has no common clock, and admits those that are older than served's place.
+func (q *Queue) admitReaders(served *Waiter, now time.Time) {
+	g, placed := served.last, q.placed
+	if q.place == 0 {
+		placed = g.Anchor
+	}
+	for w := q.waiters.first; w != nil; w = w.next {
+		switch end := q.end(w, now); {
+		case w.isReader() && w.state == parked:
+			w.arrival, w.admitted = g.Server-g.Anchor.Sub(w.joined).Microseconds(), !w.joined.After(placed)
+			q.retryNow(w, now)
+		case w.isReader(): // the last admission is still under way
+			return
+		case !q.load.overloaded(now) || end.IsZero() || end.After(q.end(served, now)):
 			return
 		}
+	}
+}
+
+// admitPermits starts the attempts of head and of the waiters next to it that
+// fit beside so many holders. Unlike readers they use up what others wait for,
+// so they pass no ticket.
+func (q *Queue) admitPermits(head *Waiter, holders int, now time.Time) {
+	fits := func(w *Waiter) bool { return w != nil && holders < w.Limit }
+	for w := head; fits(w) && w.state == parked; w = w.next {
 		holders++
 		q.retryNow(w, now)
 	}
+	// Under overload, the next best waiters are the older ones.
+	for w := head.prev; q.load.overloaded(now) && fits(w) && !q.late(w, now); w = w.prev {
+		if holders++; w.state == parked {
+			q.retryNow(w, now)
+		}
+	}
 }
 
-// SharedEnded records that a local shared holder has left. Such a release carries
+// sharedEnded records that a local shared holder has left. Such a release carries
 // no handoff, since concurrent ones could grant the same ticket twice. A queued
-// head gets a push, and one that polls retries, unless it yields to others.
-func (t *Table) SharedEnded(key, token string) {
-	t.mu.Lock()
-	e := t.byKey[key]
-	if e == nil {
-		t.mu.Unlock()
+// head gets a push, and one that polls retries, unless it is the turn of others.
+func (q *Queue) sharedEnded(now time.Time) {
+	w := q.head
+	if w == nil || !w.registered.none() {
 		return
 	}
-	now := time.Now()
-	if e.section.shared == token {
-		e.measureRelease(now)
+	if w.Limit > 0 && w.state == polling && !q.turn.IsZero() && q.inbox.LiveID() == protocol.NoInbox {
+		if now.Sub(q.turn) > maxTurn {
+			q.turn = now.Add(turnPause)
+		}
+		if q.turn.After(now) {
+			q.retryIn(w, q.turn.Sub(now), now)
+			return
+		}
 	}
-	if w := e.head; w != nil && w.registered.none() && !e.yieldPermit(w, now) {
-		e.retryNow(w, now)
-	}
-	t.commit(key, e)
-}
-
-// yieldPermit reports whether the head w leaves a semaphore's free permit to
-// processes that poll, and if so postpones its attempt. See maxTurn.
-func (q *Queue) yieldPermit(w *Waiter, now time.Time) bool {
-	if w.Limit == 0 || w.state != polling || q.turn.IsZero() || q.inbox.LiveID() != protocol.NoInbox {
-		return false
-	}
-	if now.Sub(q.turn) > maxTurn {
-		q.turn = now.Add(turnPause)
-	}
-	if !q.turn.After(now) {
-		return false
-	}
-	q.retryIn(w, q.turn.Sub(now), now)
-	return true
+	q.retryNow(w, now)
 }
 
 // Blocked reports whether a shared request that bypasses the queue would pass a

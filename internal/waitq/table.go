@@ -3,6 +3,8 @@ package waitq
 import (
 	"sync"
 	"time"
+
+	"github.com/redislock/redislock/internal/protocol"
 )
 
 // A Table holds the queues of one Locker by lock key. It supplies each [Queue]
@@ -18,7 +20,9 @@ type Table struct {
 	mu      sync.Mutex
 	byKey   map[string]*entry
 	tokens  map[string]*Waiter // waiters that may receive a push
-	effects effects            // of the current event; see commit
+	running map[string]*Waiter // served waiters whose function is watched
+	loads   loads
+	effects effects // of the current event; see commit
 }
 
 // entry is a queue that has a holder or waiters.
@@ -31,12 +35,26 @@ type entry struct {
 // entryPool recycles entries, since every uncontended acquisition needs one.
 var entryPool = sync.Pool{New: func() any { return new(entry) }}
 
+// update applies an event to the queue for key, which it creates if needed.
+func (t *Table) update(key string, event func(q *Queue, now time.Time)) {
+	t.mu.Lock()
+	e := t.byKey[key]
+	if e == nil {
+		if t.byKey == nil {
+			t.byKey, t.loads = make(map[string]*entry), make(loads)
+			t.tokens, t.running = make(map[string]*Waiter), make(map[string]*Waiter)
+		}
+		e = entryPool.Get().(*entry)
+		e.poll, e.effects, e.load = t.Poll, &t.effects, t.loads.take(key)
+		t.byKey[key] = e
+	}
+	event(&e.Queue, time.Now())
+	t.commit(key, e)
+}
+
 // Join appends w to the queue for its key.
 func (t *Table) Join(w *Waiter) {
-	t.mu.Lock()
-	e := t.entryFor(w.Key)
-	e.join(w, time.Now())
-	t.commit(w.Key, e)
+	t.update(w.Key, func(q *Queue, now time.Time) { q.join(w, now) })
 }
 
 // Next returns w's pending grant, or else reports whether an attempt is due. If
@@ -58,62 +76,60 @@ func (t *Table) Take(w *Waiter) *Grant {
 }
 
 // BeginAttempt returns the attempt that w should send now.
-func (t *Table) BeginAttempt(w *Waiter) Attempt {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	in := w.queue.inbox
-	if in == nil && w.queue.head == w { // the inbox may be open for another name
-		t.mu.Unlock()
-		in = t.Inboxes.Of(w.Key)
-		t.mu.Lock()
-	}
-	a := w.queue.beginAttempt(w, in, time.Now())
-	if a.Inbox != "" {
-		t.expect(w)
-	}
+func (t *Table) BeginAttempt(w *Waiter) (a Attempt) {
+	in := t.Inboxes.Of(w.Key) // it may be open for another name
+	t.update(w.Key, func(q *Queue, now time.Time) {
+		if a = q.beginAttempt(w, in, now); a.Inbox != "" {
+			t.tokens[w.Token] = w
+		}
+	})
 	return a
 }
 
-// EndAttempt records the result of w's attempt. If err is not nil, w should
+// EndAttempt records the result of w's attempt a. If fatal is not nil, w should
 // stop waiting. If outage is not nil, the caller should log it.
-func (t *Table) EndAttempt(w *Waiter, r Reply) (err, outage error) {
-	t.mu.Lock()
-	err = w.queue.endAttempt(w, r, time.Now())
-	outage = w.queue.newOutage()
-	t.commit(w.Key, t.byKey[w.Key])
-	return err, outage
+func (t *Table) EndAttempt(w *Waiter, a Attempt, r protocol.AcquireReply, err error) (fatal, outage error) {
+	var persistent bool
+	t.update(w.Key, func(q *Queue, now time.Time) {
+		persistent = !q.polling.IsZero() && now.Sub(q.polling) >= warnMisplacedAfter
+		fatal, outage = q.endAttempt(w, r, err, now), q.newOutage()
+	})
+	// A ticket that is not queued suggests that its inbox is subscribed on the
+	// wrong server. On a cluster, it usually means that the slot is moving.
+	switch {
+	case a.via == nil || err != nil || r.Acquired:
+	case r.Queued:
+		a.via.Queued(r.Sent)
+	case !t.Clustered || persistent && t.Inboxes.Of(w.Key) == a.via:
+		a.via.NotQueued(r.Sent)
+	}
+	return fatal, outage
 }
 
-// Leave removes w from its queue. Either w holds the lock, or it failed with
-// err; own means that err is specific to w's caller. If a failed waiter has
-// already received a valid grant, Leave returns it and w holds the lock.
-func (t *Table) Leave(w *Waiter, held bool, err error, own bool) *Grant {
-	t.mu.Lock()
-	delete(t.tokens, w.Token)
-	late := w.queue.leave(w, exit{held: held, err: err, own: own}, time.Now())
-	t.commit(w.Key, t.byKey[w.Key])
+// Leave removes w from its queue. If w is giving up but has already received a
+// valid grant, Leave returns the grant and w holds the lock.
+func (t *Table) Leave(w *Waiter, e Exit) (late *Grant) {
+	t.update(w.Key, func(q *Queue, now time.Time) {
+		delete(t.tokens, w.Token)
+		if late = q.leave(w, e, now); w.watched {
+			t.running[w.Token] = w
+		}
+	})
 	return late
 }
 
 // Held records that a local token holds the lock on key exclusively.
 func (t *Table) Held(key, token string) {
-	t.mu.Lock()
-	e := t.entryFor(key)
-	e.hold(token, time.Now())
-	t.commit(key, e)
+	t.update(key, func(q *Queue, now time.Time) { q.hold(token, now) })
 }
 
-// Lost records that token's lock on key ended without a handoff.
+// Lost records that token's exclusive lock on key ended without a handoff.
 func (t *Table) Lost(key, token string) {
-	t.mu.Lock()
-	e := t.byKey[key]
-	if e == nil {
-		t.mu.Unlock()
-		return
-	}
-	e.lost(token, time.Now())
-	t.commit(key, e)
+	t.ended(key, token, func(q *Queue, now time.Time) { q.lost(token, now) })
 }
+
+// SharedEnded records that token's shared lock on key has ended.
+func (t *Table) SharedEnded(key, token string) { t.ended(key, token, (*Queue).sharedEnded) }
 
 // BeginHandoff returns the waiter whose ticket the release of token should
 // carry, and the inbox to name in that ticket. Unless w is nil, the caller must
@@ -121,35 +137,42 @@ func (t *Table) Lost(key, token string) {
 func (t *Table) BeginHandoff(key, token string) (w *Waiter, inbox string) {
 	t.mu.Lock()
 	e := t.byKey[key]
-	if e != nil && e.needsInbox() && e.inbox == nil { // a commit has yet to set it
-		t.mu.Unlock()
+	unset := e != nil && e.needsInbox() && e.inbox == nil // a commit has yet to set it
+	t.mu.Unlock()
+	if unset {
 		t.setInbox(key, t.Inboxes.Of(key))
-		t.mu.Lock()
-		e = t.byKey[key]
 	}
-	if e == nil {
-		t.mu.Unlock()
-		return nil, ""
-	}
-	if w, inbox = e.beginHandoff(token, time.Now()); w != nil {
-		w.handoffs++
-		t.expect(w)
-	}
-	t.commit(key, e)
+	t.ended(key, token, func(q *Queue, now time.Time) {
+		if w, inbox = q.beginHandoff(token, now); w != nil {
+			w.handoffs++
+			t.tokens[w.Token] = w
+		}
+	})
 	return w, inbox
+}
+
+// ended is update for an event that ends token's lock.
+func (t *Table) ended(key, token string, event func(q *Queue, now time.Time)) {
+	t.update(key, func(q *Queue, now time.Time) {
+		if w := t.running[token]; w != nil {
+			delete(t.running, token)
+			q.recordFinish(w, now)
+		}
+		event(q, now)
+	})
 }
 
 // EndHandoff delivers the result of a handoff to w. It reports whether w has
 // left in the meantime, and whether it left with the lock. If w has left, the
 // caller must schedule any cleanup and then call SettleHandoff.
-func (t *Table) EndHandoff(w *Waiter, r HandoffResult) (gone, served bool) {
+func (t *Table) EndHandoff(w *Waiter, r protocol.ReleaseReply, err error) (gone, served bool) {
 	t.mu.Lock()
 	if w.gone {
 		defer t.mu.Unlock()
 		return true, w.served
 	}
 	w.handoffs--
-	w.queue.endHandoff(w, r, time.Now())
+	w.queue.endHandoff(w, r, err, time.Now())
 	t.commit(w.Key, t.byKey[w.Key])
 	return false, false
 }
@@ -202,18 +225,19 @@ func (t *Table) Changed(in *Inbox, live bool) {
 
 // Retry makes w's next attempt due at once.
 func (t *Table) Retry(w *Waiter) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	w.queue.retryNow(w, time.Now())
+	t.update(w.Key, func(q *Queue, now time.Time) { q.retryNow(w, now) })
 }
 
-// RetryHead is Retry for the head of key's queue, if there is one.
+// RetryHead is Retry for the head of key's queue, if there is one, after this
+// process has freed the lock. That is the only trace of a grant whose waiter had
+// left, and under heavy overload every grant is of that kind.
 func (t *Table) RetryHead(key string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if e := t.byKey[key]; e != nil && e.head != nil {
-		e.retryNow(e.head, time.Now())
-	}
+	t.update(key, func(q *Queue, now time.Time) {
+		if q.head != nil {
+			q.recordGrant(now)
+			q.retryNow(q.head, now)
+		}
+	})
 }
 
 // Busy reports whether key has a local exclusive holder or a local waiter.
@@ -247,39 +271,17 @@ func (t *Table) Holder(w *Waiter) (token string, reported Holder) {
 	return w.queue.holder, w.queue.other
 }
 
-// Len returns the number of queues and of waiters that may receive a push.
-func (t *Table) Len() (queues, expecting int) {
+// Len returns the number of queues, and of waiters that are tracked by token.
+func (t *Table) Len() (queues, waiters int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.byKey), len(t.tokens)
-}
-
-// entryFor returns the entry for key, creating it if needed. t.mu must be held.
-func (t *Table) entryFor(key string) *entry {
-	e := t.byKey[key]
-	if e == nil {
-		if t.byKey == nil {
-			t.byKey = make(map[string]*entry)
-		}
-		e = entryPool.Get().(*entry)
-		e.poll, e.effects = t.Poll, &t.effects
-		t.byKey[key] = e
-	}
-	return e
-}
-
-// expect routes pushes for w's token to w. t.mu must be held.
-func (t *Table) expect(w *Waiter) {
-	if t.tokens == nil {
-		t.tokens = make(map[string]*Waiter)
-	}
-	t.tokens[w.Token] = w
+	return len(t.byKey), len(t.tokens) + len(t.running)
 }
 
 // commit completes an event on e. It discards e if it is empty, unlocks t.mu
 // and carries out the event's effects.
 func (t *Table) commit(key string, e *entry) {
-	fx, inbox, needsInbox := t.effects, e.inbox, e.needsInbox()
+	fx, inbox, needsInbox, polling := t.effects, e.inbox, e.needsInbox(), e.polling
 	t.effects = effects{}
 	if !needsInbox {
 		e.inbox, e.polling = nil, time.Time{}
@@ -289,6 +291,7 @@ func (t *Table) commit(key string, e *entry) {
 	}
 	if e.empty() {
 		delete(t.byKey, key)
+		t.loads.keep(key, e.load)
 		if e.timer != nil {
 			e.timer.Stop()
 		}
@@ -297,16 +300,12 @@ func (t *Table) commit(key string, e *entry) {
 	}
 	t.mu.Unlock()
 
-	if fx.wake != nil {
-		t.wakeAfter(fx.wake, fx.after)
-	}
-	if fx.queued != nil {
-		fx.queued.Queued(fx.sent)
-	}
-	// On a cluster, an unqueued ticket usually means that the slot is moving,
-	// not that the subscription is misplaced.
-	if fx.missed != nil && (!t.Clustered || fx.persistent && t.Inboxes.Of(key) == fx.missed) {
-		fx.missed.NotQueued(fx.sent)
+	if w := fx.wake; w != nil {
+		time.AfterFunc(fx.after, func() {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			w.signal()
+		})
 	}
 	if !needsInbox {
 		inbox.Need(false)
@@ -317,8 +316,8 @@ func (t *Table) commit(key string, e *entry) {
 			t.setInbox(key, in)
 		}
 	}
-	if !fx.pollingSince.IsZero() && inbox != nil {
-		inbox.Polls(fx.pollingSince)
+	if fx.polls {
+		inbox.Polls(polling)
 	}
 }
 
@@ -370,12 +369,4 @@ func (t *Table) onTimer(key string) {
 	} else {
 		w.signal()
 	}
-}
-
-func (t *Table) wakeAfter(w *Waiter, d time.Duration) {
-	time.AfterFunc(d, func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		w.signal()
-	})
 }

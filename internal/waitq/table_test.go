@@ -26,7 +26,7 @@ func TestEmptyQueueStopsTimer(t *testing.T) {
 		table.Join(w)
 		timer := table.byKey["a"].timer
 		require.NotNil(t, timer)
-		require.Nil(t, table.Leave(w, false, nil, true))
+		require.Nil(t, table.Leave(w, Exit{Own: true}))
 		table.Lost("a", "holder")
 		queues, expecting := table.Len()
 		require.Zero(t, queues)
@@ -58,7 +58,7 @@ func TestHeadRetriesWhenLocalLockIsLost(t *testing.T) {
 		table.Lost("a", "holder")
 		_, due = table.Next(w)
 		require.True(t, due)
-		require.Nil(t, table.Leave(w, false, nil, true))
+		require.Nil(t, table.Leave(w, Exit{Own: true}))
 	})
 }
 
@@ -78,11 +78,11 @@ func TestHandoffLeaseStartsAtRequest(t *testing.T) {
 		table, sent := newTable(), time.Now()
 		w := startHandoff(t, table)
 		time.Sleep(time.Second)
-		table.EndHandoff(w, HandoffResult{Next: protocol.NextGranted, Sent: sent, Fence: 1})
+		table.EndHandoff(w, protocol.ReleaseReply{Next: protocol.NextGranted, Sent: sent, Fence: 1}, nil)
 		g, _ := table.Next(w)
 		require.NotNil(t, g)
 		require.Equal(t, sent, g.Anchor)
-		require.Nil(t, table.Leave(w, true, nil, false))
+		require.Nil(t, table.Leave(w, Exit{Held: true}))
 		table.Lost("a", "waiter")
 	})
 }
@@ -103,8 +103,8 @@ func TestLeaveReturnsPendingGrant(t *testing.T) {
 				w := startHandoff(t, table)
 				w.MustConfirm = c.mustConfirm
 				time.Sleep(c.age)
-				table.EndHandoff(w, HandoffResult{Next: protocol.NextGranted, Sent: sent, Fence: 1})
-				require.Equal(t, c.want, table.Leave(w, false, nil, true) != nil)
+				table.EndHandoff(w, protocol.ReleaseReply{Next: protocol.NextGranted, Sent: sent, Fence: 1}, nil)
+				require.Equal(t, c.want, table.Leave(w, Exit{Own: true}) != nil)
 				require.Equal(t, c.want, table.Busy("a"), "recorded as the local holder")
 				table.Lost("a", "waiter")
 			})
@@ -128,7 +128,7 @@ func TestInvalidPushTriggersRetry(t *testing.T) {
 				got, due := table.Next(w)
 				require.Nil(t, got)
 				require.True(t, due)
-				require.Nil(t, table.Leave(w, false, nil, true))
+				require.Nil(t, table.Leave(w, Exit{Own: true}))
 			})
 		})
 	}
@@ -141,13 +141,13 @@ func TestPushedLeaseStartsFromRegistration(t *testing.T) {
 		table, sent := newTable(), time.Now()
 		w := startHandoff(t, table)
 		time.Sleep(2 * time.Second)
-		_, _ = table.EndAttempt(w, Reply{Sent: sent, Queued: true, Remaining: time.Hour, Server: registered})
+		_, _ = table.EndAttempt(w, Attempt{}, protocol.AcquireReply{Sent: sent, Queued: true, Left: time.Hour, Server: registered}, nil)
 		time.Sleep(time.Second)
 		require.True(t, table.Pushed("waiter", Grant{Fence: registered + 1_000_000, Server: registered + 1_000_000}))
 		g, _ := table.Next(w)
 		require.NotNil(t, g)
 		require.Equal(t, 999*time.Millisecond, g.Anchor.Sub(sent))
-		require.Nil(t, table.Leave(w, true, nil, false))
+		require.Nil(t, table.Leave(w, Exit{Held: true}))
 		table.Lost("a", "waiter")
 	})
 }
@@ -156,7 +156,7 @@ func TestAnnouncedLeaseReschedulesAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, start := newTable(), time.Now()
 		w := startHandoff(t, table)
-		table.EndHandoff(w, HandoffResult{Next: protocol.NextQueued, Sent: start, Server: 1, Remaining: time.Hour})
+		table.EndHandoff(w, protocol.ReleaseReply{Next: protocol.NextQueued, Sent: start, Server: 1, Left: time.Hour}, nil)
 		table.Next(w)
 		table.Pushed("waiter", Grant{Server: 5})
 		<-w.Wake()

@@ -21,31 +21,33 @@ type Waiter struct {
 
 	Done     <-chan struct{} // closed when the call is canceled; may be nil
 	Deadline time.Time       // when it stops waiting; zero if unknown
-	FinishBy time.Time       // when its work under the lock is canceled; zero if unknown
+	WaitOnly bool            // Deadline does not limit the work under the lock
+	RunsFunc bool            // Done also cancels a function that runs under the lock
 
 	queue      *Queue
 	prev, next *Waiter
 	joined     time.Time
-	arrival    int64 // joined on the server's clock, in µs; see Queue.admit
-	clockJumps int64 // Clocks.Jumps at the time it joined
+	began      time.Time // when it was served
+	arrival    int64     // joined on the server's clock, in µs; see Queue.admitReaders
+	clockJumps int64     // Clocks.Jumps at the time it joined
 
-	state  state
-	gone   bool // it has left the queue
-	served bool // it left with the lock
-	late   bool // it was last judged unable to meet its deadline
+	state   state
+	gone    bool // it has left the queue
+	served  bool // it left with the lock
+	watched bool // the end of its function is reported to Queue.recordFinish
 
 	due       time.Time // of the next attempt; zero while parked
 	urgent    bool      // it may have missed a grant since its last attempt began
 	prompt    Source    // the handoff or push that made the next attempt due, if any
+	admitted  bool      // see protocol.Registration; for the next attempt only
 	unbatched bool      // the next attempt gets a round trip of its own
 	tries     uint8     // failed attempts before the queue's first reply
 	backoff   transport.Backoff
 
-	attemptInbox *Inbox       // named by the ticket of the last attempt, or nil
-	inbox        string       // named by the last ticket
-	stale        string       // named by a ticket from before a slot migration
-	ticketed     time.Time    // when the first ticket was sent
-	registered   registration // zero if no ticket is queued
+	inbox      string       // named by the last ticket
+	stale      string       // named by a ticket from before a slot migration
+	ticketed   time.Time    // when the first ticket was sent
+	registered registration // zero if no ticket is queued
 
 	handoffs    int           // releases in flight that carry its ticket
 	handoffDone chan struct{} // see Table.PendingHandoff
@@ -100,6 +102,9 @@ func (w *Waiter) canceled() bool {
 		return false
 	}
 }
+
+// expired reports whether w's deadline has passed.
+func (w *Waiter) expired(now time.Time) bool { return !w.Deadline.IsZero() && !now.Before(w.Deadline) }
 
 // park cancels w's next attempt.
 func (w *Waiter) park() { w.state, w.due = parked, time.Time{} }

@@ -44,6 +44,46 @@ func TestPollingDetectsForeignRelease(t *testing.T) {
 	}
 }
 
+func TestBoundedWaitFindsAFreeLock(t *testing.T) {
+	nothing := func(context.Context, *redislock.Lock) error { return nil }
+	for _, kind := range []string{"deadline", "WithWait"} {
+		for name, mode := range lockModes {
+			t.Run(kind+", "+name, func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					r.SetRTT(time.Millisecond)
+					lk := r.locker()
+					for i, limit := range []time.Duration{400 * time.Millisecond, time.Second, 3 * time.Second, 5 * time.Second, 30 * time.Second} {
+						r.takeForeign(time.Hour)
+						time.AfterFunc(limit-max(limit/10, 250*time.Millisecond), func() { r.Del("lock:a") })
+						require.NoError(t, limitedCalls[kind](t.Context(), lk, limit, nothing, mode.options(i)...), limit)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The first waiter has backed off to the poll interval.
+func TestBoundedWaitBehindAPatientOneFindsAFreeLock(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		nothing := func(context.Context, *redislock.Lock) error { return nil }
+		for _, limit := range []time.Duration{20 * time.Millisecond, 200 * time.Millisecond, time.Second} {
+			r.takeForeign(time.Hour)
+			patient := make(chan error)
+			go func() { patient <- lk.WithLock(t.Context(), "a", time.Hour, nothing) }()
+			time.Sleep(time.Minute)
+			for checks := r.Requests(opAcquire); r.Requests(opAcquire) == checks; {
+				time.Sleep(100 * time.Millisecond)
+			}
+			r.Del("lock:a")
+			time.Sleep(time.Second)
+			require.NoError(t, lk.WithLock(t.Context(), "a", time.Hour, nothing, redislock.WithWait(limit)), limit)
+			require.NoError(t, <-patient)
+		}
+	})
+}
+
 // The same bound applies to a waiter that reaches the head of the queue behind
 // a local holder whose key is then deleted.
 func TestPollingDetectsDeletedLocalLock(t *testing.T) {

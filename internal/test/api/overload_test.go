@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -17,37 +18,65 @@ import (
 )
 
 // A limitedCall runs work under the lock "a" and gives up after limit.
-type limitedCall func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error
+type limitedCall func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error
 
 var limitedCalls = map[string]limitedCall{
-	"deadline": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
+	"deadline": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		return lk.WithLock(ctx, "a", time.Minute, work)
+		return lk.WithLock(ctx, "a", time.Minute, work, opts...)
 	},
-	"cancel": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
+	"cancel": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(limit, cancel).Stop()
-		return lk.WithLock(ctx, "a", time.Minute, work)
+		return lk.WithLock(ctx, "a", time.Minute, work, opts...)
 	},
-	"WithWait": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc) error {
-		return lk.WithLock(ctx, "a", time.Minute, work, redislock.WithWait(limit))
+	"WithWait": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error {
+		return lk.WithLock(ctx, "a", time.Minute, work, append(opts, redislock.WithWait(limit))...)
 	},
 }
+
+// A lockMode gives each call its options, and says how many calls fit together.
+type lockMode struct {
+	capacity int
+	options  func(arrival int) []redislock.AcquireOption
+}
+
+var (
+	mutexMode     = lockMode{1, func(int) []redislock.AcquireOption { return nil }}
+	semaphoreMode = lockMode{4, func(int) []redislock.AcquireOption { return []redislock.AcquireOption{redislock.WithLimit(4)} }}
+	readWriteMode = lockMode{1, func(arrival int) []redislock.AcquireOption {
+		if arrival%3 == 0 {
+			return []redislock.AcquireOption{asReader}
+		}
+		return nil
+	}}
+	lockModes = map[string]lockMode{"mutex": mutexMode, "semaphore": semaphoreMode, "read-write": readWriteMode}
+)
 
 // openLoad is a stream of calls whose arrivals ignore how earlier calls fare.
 type openLoad struct {
-	processes    int
-	factor       int // arrival rate as a multiple of the capacity
-	rtt, section time.Duration
-	jitter       bool // sections are exponentially distributed
+	mode           lockMode
+	processes      int
+	factor         float64 // arrival rate as a multiple of the capacity
+	rtt, section   time.Duration
+	cycles         int           // for which calls arrive
+	jitter         bool          // sections are exponentially distributed
+	even           bool          // calls arrive at fixed intervals, at each process in turn
+	stallAt, stall time.Duration // one holder, at this time, takes this long
 }
 
-// run offers the load for 400 cycles. For each process, it returns the arrival
-// numbers of the calls that completed their section, in order.
-func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) time.Duration) (served [][]int) {
-	served = make([][]int, l.processes)
+// An outcome is what became of one call.
+type outcome struct {
+	locker          *redislock.Locker
+	arrived, waited time.Duration
+	served          bool // it got the lock
+	completed       bool // its section ran to the end
+}
+
+// run offers the load, and returns the outcomes in order of arrival.
+func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) time.Duration) (outcomes []*outcome) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.SetRTT(l.rtt)
 		var lockers []*redislock.Locker
@@ -55,30 +84,35 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 			lockers = append(lockers, r.lockerOn(r.Connect()))
 		}
 		ctx, stop := context.WithCancel(t.Context())
-		arrivals, sections := rand.New(rand.NewPCG(1, 2)), rand.New(rand.NewPCG(3, 4))
-		var mu sync.Mutex
+		random, began, cycle := rand.New(rand.NewPCG(1, 2)), time.Now(), l.rtt+l.section
 		var calls sync.WaitGroup
-		cycle := l.rtt + l.section
-		for i, end := 0, time.Now().Add(400*cycle); time.Now().Before(end); i++ {
-			p := arrivals.IntN(l.processes)
+		if l.stall > 0 {
 			calls.Go(func() {
-				_ = call(ctx, lockers[p], limit(i), func(ctx context.Context, _ *redislock.Lock) error {
-					if !mu.TryLock() {
-						t.Error("two sections overlap")
-						return nil
-					}
-					defer mu.Unlock()
-					d := l.section
-					if l.jitter {
-						d = time.Duration(sections.ExpFloat64() * float64(d))
-					}
-					if transport.Sleep(ctx, d); ctx.Err() == nil {
-						served[p] = append(served[p], i)
-					}
+				time.Sleep(l.stallAt)
+				assert.NoError(t, lockers[0].WithLock(ctx, "a", time.Minute, func(context.Context, *redislock.Lock) error {
+					time.Sleep(l.stall)
 					return nil
-				})
+				}))
 			})
-			time.Sleep(1 + time.Duration(arrivals.ExpFloat64()*float64(cycle)/float64(l.factor)))
+		}
+		for i := 0; time.Since(began) < time.Duration(l.cycles)*cycle; i++ {
+			o, lk, section := &outcome{arrived: time.Since(began)}, lockers[i%l.processes], l.section
+			pause := float64(cycle) / l.factor / float64(l.mode.capacity)
+			if !l.even {
+				lk, pause = lockers[random.IntN(l.processes)], pause*random.ExpFloat64()
+			}
+			if l.jitter {
+				section = time.Duration(random.ExpFloat64() * float64(section))
+			}
+			o.locker, outcomes = lk, append(outcomes, o)
+			calls.Go(func() {
+				_ = call(ctx, lk, limit(i), func(ctx context.Context, _ *redislock.Lock) error {
+					o.served, o.waited = true, time.Since(began)-o.arrived
+					o.completed = transport.Sleep(ctx, section)
+					return nil
+				}, l.mode.options(i)...)
+			})
+			time.Sleep(1 + time.Duration(pause))
 		}
 		stop()
 		calls.Wait()
@@ -88,26 +122,42 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 		require.Empty(t, r.QueueKeys())
 		r.RequireFree("a")
 	})
-	return served
+	return outcomes
 }
+
+func always(limit time.Duration) func(int) time.Duration {
+	return func(int) time.Duration { return limit }
+}
+
+func countOutcomes(outcomes []*outcome, match func(*outcome) bool) (n int) {
+	for _, o := range outcomes {
+		if match(o) {
+			n++
+		}
+	}
+	return n
+}
+
+func isCompleted(o *outcome) bool { return o.completed }
 
 func TestOverloadKeepsThroughput(t *testing.T) {
 	const ms = time.Millisecond
 	for _, l := range []openLoad{
-		{1, 2, 5 * ms, 2 * ms, false},
-		{1, 20, 5 * ms, 2 * ms, false},
-		{8, 2, 5 * ms, 2 * ms, false},
-		{8, 20, 5 * ms, 2 * ms, false},
-		{1, 2, 1 * ms, 20 * ms, false}, // the deadline falls inside the section
-		{1, 7, 5 * ms, 5 * ms, true},
-		{8, 7, 5 * ms, 5 * ms, true},
+		{processes: 1, factor: 2, rtt: 5 * ms, section: 2 * ms},
+		{processes: 1, factor: 20, rtt: 5 * ms, section: 2 * ms},
+		{processes: 8, factor: 2, rtt: 5 * ms, section: 2 * ms},
+		{processes: 8, factor: 20, rtt: 5 * ms, section: 2 * ms},
+		{processes: 1, factor: 2, rtt: 1 * ms, section: 20 * ms}, // the deadline falls inside the section
+		{processes: 1, factor: 7, rtt: 5 * ms, section: 5 * ms, jitter: true},
+		{processes: 8, factor: 7, rtt: 5 * ms, section: 5 * ms, jitter: true},
 	} {
-		t.Run(fmt.Sprintf("%d processes, %dx, %v sections", l.processes, l.factor, l.section), func(t *testing.T) {
-			patient := len(slices.Concat(l.run(t, limitedCalls["deadline"], func(int) time.Duration { return time.Hour })...))
+		l.mode, l.cycles = mutexMode, 400
+		t.Run(fmt.Sprintf("%d processes, %vx, %v sections", l.processes, l.factor, l.section), func(t *testing.T) {
+			patient := countOutcomes(l.run(t, limitedCalls["deadline"], always(time.Hour)), isCompleted)
 			require.Greater(t, patient, 350)
 			for name, call := range limitedCalls {
 				t.Run(name, func(t *testing.T) {
-					sections := len(slices.Concat(l.run(t, call, func(int) time.Duration { return 200 * ms })...))
+					sections := countOutcomes(l.run(t, call, always(200*ms)), isCompleted)
 					t.Logf("%d sections, %d without a limit", sections, patient)
 					require.GreaterOrEqual(t, sections, patient*9/10)
 				})
@@ -116,17 +166,131 @@ func TestOverloadKeepsThroughput(t *testing.T) {
 	}
 }
 
-func TestOverloadKeepsOrderAndServesPatientCalls(t *testing.T) {
-	l := openLoad{processes: 1, factor: 5, rtt: 5 * time.Millisecond, section: 2 * time.Millisecond, jitter: true}
-	served := l.run(t, limitedCalls["deadline"], func(arrival int) time.Duration {
-		if arrival%20 == 0 {
-			return time.Hour
+func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
+	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
+	for name, mode := range lockModes {
+		for _, processes := range []int{1, 8} {
+			t.Run(fmt.Sprint(name, ", ", processes), func(t *testing.T) {
+				l := openLoad{mode: mode, processes: processes, factor: 3.5, rtt: time.Millisecond, section: section, cycles: 500}
+				outcomes := l.run(t, limitedCalls["deadline"], always(limit))
+				served := countOutcomes(outcomes, func(o *outcome) bool { return o.served })
+				finished := countOutcomes(outcomes, func(o *outcome) bool { return o.completed && o.waited+section+after < limit })
+				t.Logf("%d of %d served calls finish", finished, served)
+				require.GreaterOrEqual(t, finished, served*9/10)
+				require.GreaterOrEqual(t, finished, l.cycles*mode.capacity*3/4)
+			})
 		}
-		return 200 * time.Millisecond
-	})[0]
-	require.IsIncreasing(t, served)
-	for arrival := 0; arrival < 1500; arrival += 20 {
-		require.Contains(t, served, arrival)
+	}
+}
+
+// A round through all processes takes longer than any call has.
+func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
+	const warmUp, cycles = 200, 400
+	for name, mode := range lockModes {
+		for _, l := range []openLoad{{processes: 8}, {processes: 32}, {processes: 32, even: true}} {
+			t.Run(fmt.Sprint(name, ", ", l.processes, ", even ", l.even), func(t *testing.T) {
+				l.mode, l.factor, l.rtt, l.section, l.cycles = mode, 2, time.Millisecond, 50*time.Millisecond, cycles
+				completed := countOutcomes(l.run(t, limitedCalls["deadline"], always(4*l.section)), func(o *outcome) bool {
+					return o.completed && o.arrived > warmUp*(l.rtt+l.section)
+				})
+				capacity := (cycles - warmUp) * mode.capacity
+				t.Logf("%d of %d sections", completed, capacity)
+				require.GreaterOrEqual(t, completed, capacity*85/100)
+			})
+		}
+	}
+}
+
+func TestOneSlowHolderIsNoOverload(t *testing.T) {
+	const limit = 2 * time.Second
+	for name, mode := range lockModes {
+		for _, processes := range []int{1, 8} {
+			t.Run(fmt.Sprint(name, ", ", processes), func(t *testing.T) {
+				l := openLoad{
+					mode: mode, processes: processes, factor: 0.5, rtt: time.Millisecond, section: 19 * time.Millisecond,
+					cycles: 500, stallAt: time.Second / 2, stall: 5 * time.Second,
+				}
+				outcomes := slices.DeleteFunc(l.run(t, limitedCalls["deadline"], always(limit)), func(o *outcome) bool {
+					return o.arrived+limit < l.stallAt+l.stall || o.arrived > l.stallAt+l.stall+limit
+				})
+				failed := len(outcomes) - countOutcomes(outcomes, isCompleted)
+				t.Logf("%d of %d calls that outlived the holder fail", failed, len(outcomes))
+				require.Less(t, failed, len(outcomes)/10)
+				last := make(map[*redislock.Locker]time.Duration)
+				for _, o := range outcomes {
+					if o.served {
+						// Calls that are admitted together return within a round trip.
+						require.GreaterOrEqual(t, o.arrived+o.waited+l.rtt, last[o.locker], "served in order of arrival")
+						last[o.locker] = o.arrived + o.waited
+					}
+				}
+			})
+		}
+	}
+}
+
+// Every twentieth call has more time than the others.
+func TestOverloadServesPatientCalls(t *testing.T) {
+	const short = 200 * time.Millisecond
+	for kind, call := range limitedCalls {
+		for name, mode := range lockModes {
+			t.Run(kind+", "+name, func(t *testing.T) {
+				l := openLoad{mode: mode, processes: 2, factor: 4, rtt: time.Millisecond, section: 10 * time.Millisecond, cycles: 250}
+				outcomes := l.run(t, call, func(arrival int) time.Duration {
+					if arrival%20 == 0 {
+						return 10 * short
+					}
+					return short
+				})
+				for i := 0; i < len(outcomes)*3/4; i += 20 {
+					require.True(t, outcomes[i].completed, "call %d", i)
+				}
+			})
+		}
+	}
+}
+
+// overload makes lk run out of time for "a" repeatedly, between grants.
+func (r *fakeRedis) overload(lk *redislock.Locker) {
+	for range 4 {
+		held := r.acquire("a", time.Minute)
+		_, err := lk.Acquire(r.T.Context(), "a", time.Minute, redislock.WithWait(100*time.Millisecond))
+		require.ErrorIs(r.T, err, redislock.ErrNotAcquired)
+		require.NoError(r.T, held.Release(r.T.Context()))
+		require.NoError(r.T, lk.WithLock(r.T.Context(), "a", time.Minute, func(context.Context, *redislock.Lock) error { return nil }))
+	}
+}
+
+func TestLateCallLetsOtherProcessesGoFirst(t *testing.T) {
+	for name, c := range map[string]struct {
+		calm, held time.Duration
+		yields     bool
+	}{
+		"late":               {0, 600 * time.Millisecond, true},
+		"in time":            {0, 400 * time.Millisecond, false},
+		"after the overload": {10 * time.Second, 600 * time.Millisecond, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				lk := r.locker()
+				r.overload(lk)
+				time.Sleep(c.calm)
+				held := r.acquire("a", time.Minute)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				first := waitFor(ctx, lk, "a", time.Minute)
+				time.Sleep(time.Millisecond)
+				second := waitFor(t.Context(), r.locker(), "a", time.Minute)
+				time.Sleep(c.held)
+				if c.yields {
+					first, second = second, first
+				}
+				require.NoError(t, held.Release(t.Context()))
+				require.NoError(t, servedNow(t, first).Release(t.Context()))
+				time.Sleep(50 * time.Millisecond)
+				require.NoError(t, servedNow(t, second).Release(t.Context()))
+			})
+		})
 	}
 }
 

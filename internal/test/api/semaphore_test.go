@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -279,4 +280,35 @@ func TestWithSharedKeepsAnEarlierLimit(t *testing.T) {
 		_, err = lk.TryAcquire(t.Context(), "a", time.Minute, redislock.WithLimit(2))
 		require.NoError(t, err)
 	})
+}
+
+func TestBacklogDoesNotShutOtherProcessesOut(t *testing.T) {
+	for name, mode := range lockModes {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				r.SetRTT(time.Millisecond)
+				batch, web := r.lockerOn(r.Connect()), r.lockerOn(r.Connect())
+				var started atomic.Int32
+				var calls sync.WaitGroup
+				defer calls.Wait()
+				for i := range 100 {
+					calls.Go(func() {
+						assert.NoError(t, batch.WithLock(t.Context(), "a", time.Minute, func(context.Context, *redislock.Lock) error {
+							started.Add(1)
+							time.Sleep(100 * time.Millisecond)
+							return nil
+						}, mode.options(i)...))
+					})
+					time.Sleep(time.Microsecond)
+				}
+				time.Sleep(50 * time.Millisecond)
+				before := started.Load()
+				lock, err := web.Acquire(t.Context(), "a", time.Minute, mode.options(1)...)
+				require.NoError(t, err)
+				synctest.Wait()
+				require.LessOrEqual(t, int(started.Load()-before), mode.capacity, "batch calls that went first")
+				require.NoError(t, lock.Release(t.Context()))
+			})
+		})
+	}
 }
