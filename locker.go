@@ -48,11 +48,12 @@ type Locker struct {
 	backend backend.Backend
 	opts    *options
 
-	clocks  lease.Clocks
-	queues  waitq.Table
-	handles handleTable
-	pending cleanup.Pending
-	log     *dispatch.Logger
+	clocks   lease.Clocks
+	renewals renewalTimers
+	queues   waitq.Table
+	handles  handleTable
+	pending  cleanup.Pending
+	log      *dispatch.Logger
 
 	deployment diagnose.Deployment
 	fences     *diagnose.FenceMeter // nil without a logger

@@ -3,6 +3,7 @@ package redislock
 import (
 	"context"
 	"fmt"
+	"math"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -137,14 +138,15 @@ type observer struct {
 	dispatch.Queue[queuedEvent]
 }
 
-// finalEventReserve is the part of the queue reserved for final events.
-// Dropping one would leave a count of held locks wrong forever.
-const finalEventReserve = dispatch.Capacity / 2
+// maxEventBacklog is the length of the queue beyond which events are dropped.
+// Final events never are: a lock has only one, and losing it would leave a
+// count of held locks wrong forever.
+const maxEventBacklog = 1 << 14
 
 // A queuedEvent is an entry in the observer's queue.
 type queuedEvent struct {
 	ctx     context.Context
-	event   Event
+	event   *Event
 	source  *observation // nil if the event belongs to no handle
 	final   bool         // the event is the handle's final one
 	dropped int          // if nonzero, the entry stands for this many dropped events
@@ -166,7 +168,7 @@ func (o *observer) handle(n queuedEvent) {
 	case n.dropped > 0:
 		o.log.Warn("redislock: events are missing here, since the observer is too slow", "events", n.dropped)
 	case n.source == nil || n.source.admit(n.final):
-		o.emit(n.ctx, n.event)
+		o.emit(n.ctx, *n.event)
 	}
 }
 
@@ -196,14 +198,14 @@ func (o *observer) call(ctx context.Context, e Event, f func(context.Context, Ev
 func (o *observer) undone(ctx context.Context, prefix, key, token string) {
 	if o != nil {
 		e := Event{Kind: EventUndone, Name: strings.TrimPrefix(key, prefix), Key: key, Token: shortToken(token)}
-		o.Add(queuedEvent{ctx: ctx, event: e}, finalEventReserve)
+		o.Add(queuedEvent{ctx: ctx, event: &e}, maxEventBacklog)
 	}
 }
 
 // polling queues an EventPolling.
 func (o *observer) polling(reason error) {
 	if o != nil {
-		o.Add(queuedEvent{ctx: context.Background(), event: Event{Kind: EventPolling, Err: reason}}, finalEventReserve)
+		o.Add(queuedEvent{ctx: context.Background(), event: &Event{Kind: EventPolling, Err: reason}}, maxEventBacklog)
 	}
 }
 
@@ -323,7 +325,7 @@ func (o *observation) renewed(left time.Duration, err error) {
 	if err != nil {
 		e.Kind, e.Err = EventRenewalFailed, &Error{Op: opExtend, Key: e.Key, Err: err}
 	}
-	o.observer.Add(queuedEvent{ctx: o.ctx, event: e, source: o}, finalEventReserve)
+	o.observer.Add(queuedEvent{ctx: o.ctx, event: &e, source: o}, maxEventBacklog)
 }
 
 // extended delivers an EventExtended.
@@ -356,7 +358,7 @@ func (o *observation) ended(kind EventKind, err error) {
 // o.mu must be held.
 func (o *observation) queueEnd() {
 	if o.stage == stageHeld && o.end != nil && o.calls == 0 {
-		o.observer.Add(queuedEvent{ctx: o.ctx, event: *o.end, source: o, final: true}, 0)
+		o.observer.Add(queuedEvent{ctx: o.ctx, event: o.end, source: o, final: true}, math.MaxInt)
 	}
 }
 

@@ -107,7 +107,7 @@ func WithLogger(logger *slog.Logger) Option {
 // f runs after the event has taken effect and may call the Locker and its
 // locks. If it blocks, it delays only the reporting call or later background
 // events. If it panics, the panic is logged. Background events are dropped with
-// a warning once the backlog reaches 16384, or 32768 for a lock's last event.
+// a warning once the backlog reaches 16384, but a lock's last event never is.
 func WithObserver(f func(ctx context.Context, e Event)) Option {
 	return func(o *options) {
 		if f != nil {

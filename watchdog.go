@@ -13,6 +13,7 @@ import (
 	"github.com/redislock/redislock/internal/lease"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
+	"github.com/redislock/redislock/internal/window"
 )
 
 const (
@@ -23,7 +24,31 @@ const (
 	// spreadPerLock is what each held lock adds to the period over which first
 	// renewals are spread. It is several times the cost of a renewal.
 	spreadPerLock = 250 * time.Microsecond
+	// maxRenewals limits a Locker's renewals in flight to one server. It is more
+	// than the transport sends at once, so only an outage makes others wait.
+	maxRenewals = 1024
 )
+
+// renewalTimers holds the timers of a Locker's watchdogs. During an outage
+// every lock soon needs a renewal, and all but maxRenewals wait as timers
+// rather than as goroutines. Each server has its own group, so that a silent
+// node of a cluster does not cost the locks on the others.
+type renewalTimers struct {
+	mu       sync.Mutex
+	byServer map[string]*window.Timers
+}
+
+func (r *renewalTimers) of(server string) *window.Timers {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byServer == nil {
+		r.byServer = make(map[string]*window.Timers)
+	}
+	if r.byServer[server] == nil {
+		r.byServer[server] = &window.Timers{Size: maxRenewals}
+	}
+	return r.byServer[server]
+}
 
 // A watchdog renews the lease of a lock. Between renewals it is only a timer,
 // because a goroutine would take more memory than the lock itself.
@@ -34,19 +59,12 @@ type watchdog struct {
 	inSet bool // the lock renews together with the rest of its set
 
 	mu       sync.Mutex
-	timer    renewalTimer // nil until started
-	deadline time.Time    // set by WithMaxHold
+	timer    *window.Timer // nil until started
+	deadline time.Time     // set by WithMaxHold
 	backoff  transport.Backoff
 	round    *renewalRound // nil unless a request is in flight
 	stopped  bool
 	warned   bool // the current series of failures was logged
-}
-
-// A renewalTimer starts a renewal when it fires. It is called with watchdog.mu
-// held.
-type renewalTimer interface {
-	Reset(d time.Duration) bool
-	Stop() bool
 }
 
 // A renewalRound is a group of overlapping renewals. The first success cancels
@@ -65,8 +83,8 @@ type renewal struct {
 	lease   lease.Renewal
 }
 
-// start begins the maximum hold, and starts the watchdog on a timer of its own
-// unless it has been started or stopped before.
+// start begins the maximum hold, and starts the watchdog unless it has been
+// started or stopped before.
 func (w *watchdog) start(opts acquireOptions) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -74,19 +92,32 @@ func (w *watchdog) start(opts acquireOptions) {
 		w.deadline = time.Now().Add(opts.maxHold)
 	}
 	if !w.stopped && w.timer == nil {
-		w.timer = time.AfterFunc(w.firstDelay(), w.renew)
+		w.setTimer(w.firstDelay())
 	}
 }
 
-// startOn starts the watchdog on timer, unless it has been started or stopped
-// before.
-func (w *watchdog) startOn(timer renewalTimer) {
+// startOn starts the watchdog on a timer of its set, unless it has been started
+// or stopped before.
+func (w *watchdog) startOn(timer *window.Timer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.stopped && w.timer == nil {
 		w.timer = timer
 		timer.Reset(w.firstDelay())
 	}
+}
+
+// setTimer schedules the next renewal. w.mu must be held.
+func (w *watchdog) setTimer(d time.Duration) {
+	if lk := w.lock.lk; !w.inSet || w.timer == nil {
+		server, _ := lk.backend.NodeFor(w.lock.spec.Keys.Lock) // changes when a slot moves
+		if group := lk.renewals.of(server); w.timer == nil {
+			w.timer = group.New(w.renew)
+		} else {
+			w.timer.MoveTo(group)
+		}
+	}
+	w.timer.Reset(d)
 }
 
 // renew makes one attempt to renew the lease.
@@ -129,7 +160,7 @@ func (w *watchdog) begin() (r renewal, ok bool) {
 	// Late in the lease, waiting for a lost reply would use up the rest, and
 	// giving up early would discard a slow one. So the next attempt overlaps.
 	if left < ttl/2 {
-		w.timer.Reset(max(left/2, minRetryDelay(ttl)))
+		w.setTimer(max(left/2, minRetryDelay(ttl)))
 	}
 	return r, true
 }
@@ -174,7 +205,7 @@ func (w *watchdog) end(r renewal, reply protocol.ExtendReply, err error) {
 			delay = min(delay, time.Until(r.next))
 		}
 	}
-	w.timer.Reset(delay)
+	w.setTimer(delay)
 }
 
 // logFailures logs one warning for a series of failed renewals, in the last
@@ -234,7 +265,7 @@ func (w *watchdog) reschedule() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer != nil && !w.stopped && w.round == nil {
-		w.timer.Reset(w.nextDelay())
+		w.setTimer(w.nextDelay())
 	}
 }
 
@@ -256,7 +287,7 @@ func (w *watchdog) renewIn(d time.Duration) {
 		}
 		round.next = next
 	}
-	w.timer.Reset(d)
+	w.setTimer(d)
 }
 
 // stop ends renewal for good.

@@ -236,7 +236,7 @@ func TestEventBacklogIsBounded(t *testing.T) {
 		}))
 		lock, err := lk.TryAcquire(t.Context(), "a", time.Second)
 		require.NoError(t, err)
-		const many = dispatch.Capacity
+		const many = 2 * maxEventBacklog
 		for range many {
 			lock.observed.renewed(time.Second, nil)
 		}
@@ -244,8 +244,29 @@ func TestEventBacklogIsBounded(t *testing.T) {
 		close(unblock)
 		synctest.Wait()
 		require.Equal(t, EventLost, kinds[len(kinds)-1])
-		require.InDelta(t, dispatch.Capacity-finalEventReserve, len(kinds), 3)
+		require.InDelta(t, maxEventBacklog, len(kinds), 3)
 		require.Len(t, r.Logged(fmt.Sprintf("events are missing here, since the observer is too slow events=%d", many-len(kinds)+2)), 1)
 		require.Equal(t, []EventKind{EventAcquired, EventLost}, slices.DeleteFunc(kinds, func(k EventKind) bool { return k == EventRenewed }))
+	})
+}
+
+func TestFinalEventsAreNeverDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const locks = 50_000
+		unblock, lost := make(chan struct{}), 0
+		o := newObserver([]func(context.Context, Event){func(_ context.Context, e Event) {
+			if e.Kind == EventLost {
+				<-unblock
+				lost++
+			}
+		}}, dispatch.NewLogger(slog.New(slog.DiscardHandler)))
+		for range locks {
+			lock := o.observe(t.Context(), "a", "lock:a")
+			lock.acquired(t.Context())
+			lock.ended(EventLost, ErrLost)
+		}
+		close(unblock)
+		synctest.Wait()
+		require.Equal(t, locks, lost)
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// Capacity is the most records that a Logger queues.
+const Capacity = 1 << 15
+
 // A Logger passes records to a slog.Logger in order, without blocking on its
 // handler.
 type Logger struct {
@@ -38,7 +41,7 @@ func (l *Logger) log(level slog.Level, message string, args []any) {
 	runtime.Callers(3, caller[:])
 	record := slog.NewRecord(time.Now(), level, message, caller[0])
 	record.Add(args...)
-	l.Add(record, 0)
+	l.Add(record, Capacity)
 }
 
 func droppedRecord(n int) slog.Record {

@@ -1,4 +1,4 @@
-// Package dispatch calls the logger and observers from a bounded queue.
+// Package dispatch calls the logger and observers from a queue.
 package dispatch
 
 import (
@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// Capacity is the most items that a Queue holds.
-	Capacity = 1 << 15
 	// waitLimit bounds how long a slow handler can delay Wait.
 	waitLimit = 250 * time.Millisecond
 	// waitGrace is the bound once the caller's context has ended.
@@ -37,12 +35,12 @@ type item[T any] struct {
 	handled chan struct{} // closed after Handle; allocated by Drained
 }
 
-// Add queues value, or drops it if that would leave fewer than reserve free
-// slots. It does not block.
-func (q *Queue[T]) Add(value T, reserve int) {
+// Add queues value, or drops it if limit items are queued already. It does not
+// block.
+func (q *Queue[T]) Add(value T, limit int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.items)+reserve >= Capacity {
+	if len(q.items) >= limit {
 		q.dropped++
 		return
 	}
@@ -77,7 +75,8 @@ func (q *Queue[T]) next() *item[T] {
 	}
 	switch {
 	case len(q.items) > 0:
-		q.current, q.items = q.items[0], q.items[1:]
+		q.current, q.items[0] = q.items[0], nil
+		q.items = q.items[1:]
 	case q.dropped > 0:
 		q.current = &item[T]{value: q.Dropped(q.dropped)}
 		q.dropped = 0

@@ -32,6 +32,15 @@ func (g *Timers) New(f func()) *Timer {
 	return &Timer{group: g, entry: deadline.Entry[func()]{Value: f}}
 }
 
+// MoveTo stops t and makes it a member of g, unless it is one already. It must
+// not be called concurrently with other methods of t.
+func (t *Timer) MoveTo(g *Timers) {
+	if t.group != g {
+		t.Stop()
+		t.group = g
+	}
+}
+
 // Reset makes t fire after d, and reports whether it was pending.
 func (t *Timer) Reset(d time.Duration) bool {
 	g := t.group
@@ -58,11 +67,13 @@ func (t *Timer) Stop() bool {
 // schedule sets the wakeup for the first timer. While all workers are busy,
 // they find due timers themselves. g.mu must be held.
 func (g *Timers) schedule() {
-	switch {
+	switch idle := g.pending.Len() == 0 || g.workers == g.Size; {
+	case idle && g.wakeup != nil:
+		g.wakeup.Stop()
+		g.wakeup = nil // a timer cannot be reused outside its synctest bubble
+	case idle:
 	case g.wakeup == nil:
 		g.wakeup = time.AfterFunc(time.Until(g.pending.First().Due()), g.fire)
-	case g.pending.Len() == 0 || g.workers == g.Size:
-		g.wakeup.Stop()
 	default:
 		g.wakeup.Reset(time.Until(g.pending.First().Due()))
 	}
