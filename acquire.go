@@ -265,6 +265,9 @@ func (a *acquisition) awaitWithdrawal(since time.Time) {
 
 // failed wraps err in an [Error].
 func (a *acquisition) failed(err error) error {
+	if !errors.Is(err, ErrNotAcquired) {
+		err = a.lk.deployment.Advise(err, a.Keys.Lock)
+	}
 	e := &Error{Op: opAcquire, Key: a.Keys.Lock, Err: err}
 	if a.resumes {
 		e.Op = opResume
