@@ -20,13 +20,14 @@ func TestDocsListMetrics(t *testing.T) {
 	for _, kind := range kinds() {
 		tm.observer()(t.Context(), redislock.Event{Kind: kind, Err: errors.New("why")})
 	}
+	tm.observer()(t.Context(), redislock.Event{Kind: redislock.EventAcquired, Purpose: redislock.PurposeTick})
 	var data metricdata.ResourceMetrics
 	require.NoError(t, tm.reader.Collect(t.Context(), &data))
-	require.Len(t, data.ScopeMetrics[0].Metrics, 10)
+	require.Len(t, data.ScopeMetrics[0].Metrics, 12)
 	for _, m := range data.ScopeMetrics[0].Metrics {
 		name := strings.ReplaceAll(m.Name, ".", "_")
 		switch data := m.Data.(type) {
-		case metricdata.Histogram[float64]:
+		case metricdata.Histogram[float64], metricdata.Gauge[float64]:
 			name += "_seconds"
 		case metricdata.Sum[int64]:
 			if data.IsMonotonic {

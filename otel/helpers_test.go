@@ -115,6 +115,10 @@ func (tm *telemetry) measured(t *testing.T) (points []string) {
 				for _, p := range data.DataPoints {
 					point(p.Attributes, fmt.Sprint(p.Value))
 				}
+			case metricdata.Gauge[float64]:
+				for _, p := range data.DataPoints {
+					point(p.Attributes, fmt.Sprint(p.Value))
+				}
 			case metricdata.Histogram[float64]:
 				for _, p := range data.DataPoints {
 					point(p.Attributes, fmt.Sprint(p.Count, " ", p.Sum))

@@ -20,9 +20,11 @@ type metrics struct {
 	label      func(name string) string // nil omits the name attribute
 
 	held                                    metric.Int64UpDownCounter
-	waited, heldFor                         metric.Float64Histogram
+	waited, stoodBy, heldFor                metric.Float64Histogram
 	acquisitions, acquired, ended, renewals metric.Int64Counter
 	extensions, undone, polling             metric.Int64Counter
+
+	jobs runningJobs
 
 	mu   sync.RWMutex
 	sets map[seriesKey]metric.MeasurementOption
@@ -47,13 +49,16 @@ func newMetrics(c *config) *metrics {
 	}
 	held, err := meter.Int64UpDownCounter("redislock.locks.held", metric.WithUnit("{lock}"),
 		metric.WithDescription("Locks that this process holds."))
+	errs = append(errs, err)
 	m := &metrics{
 		attributes: c.attributes,
 		label:      c.label,
 		sets:       make(map[seriesKey]metric.MeasurementOption),
+		jobs:       runningJobs{byID: make(map[uint64]runningJob)},
 
 		held:    held,
-		waited:  seconds("redislock.wait", "Wait time of successful acquisitions."),
+		waited:  seconds("redislock.wait", "Wait time of successful acquisitions, except for scheduled jobs and elections."),
+		stoodBy: seconds("redislock.standby", "Wait time of successful acquisitions for scheduled jobs and elections."),
 		heldFor: seconds("redislock.hold", "Time for which locks were held, however they ended."),
 
 		acquisitions: counter("redislock.acquisitions", "{acquisition}", "Attempts to get a lock, by how they ended."),
@@ -64,6 +69,10 @@ func newMetrics(c *config) *metrics {
 		undone:       counter("redislock.locks.undone", "{lock}", "Orphaned locks released after a failed call."),
 		polling:      counter("redislock.polling", "{change}", "Times that waiting changed to polling, because Redis pushes no grants."),
 	}
+	running, err := meter.Float64ObservableGauge("redislock.job.running", metric.WithUnit("s"),
+		metric.WithDescription("Time for which the oldest scheduled job in progress has been running."))
+	errs = append(errs, err)
+	_, err = meter.RegisterCallback(m.jobs.report(running), running)
 	if err := errors.Join(append(errs, err)...); err != nil {
 		otel.Handle(err) // an instrument that failed does nothing
 	}
@@ -75,8 +84,16 @@ func (m *metrics) observe(ctx context.Context, e redislock.Event) {
 	var none attribute.KeyValue
 	switch e.Kind {
 	case redislock.EventAcquired:
+		waited := m.waited
+		switch e.Purpose {
+		case redislock.PurposeTick:
+			m.jobs.begin(e.ID, m.attrs(e, none))
+			waited = m.stoodBy
+		case redislock.PurposeTerm:
+			waited = m.stoodBy
+		}
 		m.held.Add(ctx, 1, m.attrs(e, none))
-		m.waited.Record(ctx, e.Waited.Seconds(), m.attrs(e, none))
+		waited.Record(ctx, e.Waited.Seconds(), m.attrs(e, none))
 		m.acquisitions.Add(ctx, 1, m.attrs(e, outcomeKey.String(outcome(nil))))
 		m.acquired.Add(ctx, 1, m.attrs(e, viaKey.String(e.Via.String())))
 	case redislock.EventRefused:
@@ -88,6 +105,9 @@ func (m *metrics) observe(ctx context.Context, e redislock.Event) {
 	case redislock.EventExtended:
 		m.extensions.Add(ctx, 1, m.attrs(e, none))
 	case redislock.EventReleased, redislock.EventNotHeld, redislock.EventLost, redislock.EventRevoked:
+		if e.Purpose == redislock.PurposeTick {
+			m.jobs.end(e.ID)
+		}
 		m.held.Add(ctx, -1, m.attrs(e, none))
 		m.heldFor.Record(ctx, e.Held.Seconds(), m.attrs(e, none))
 		m.ended.Add(ctx, 1, m.attrs(e, reasonKey.String(reason(e))))
@@ -117,17 +137,24 @@ func (m *metrics) attrs(e redislock.Event, extra attribute.KeyValue) metric.Meas
 	if set == nil {
 		set = m.newSet(key)
 		if e.Kind == redislock.EventAcquired {
-			m.initLossCounters(e)
+			m.initCounters(e)
 		}
 	}
 	return set
 }
 
-// initLossCounters sets the loss counters to 0 when the first lock is acquired.
-// Prometheus misses the first increase of a series that starts at 1.
-func (m *metrics) initLossCounters(e redislock.Event) {
+// initCounters creates the series that alerts depend on when the first lock is
+// acquired. Prometheus misses the first increase of a series that starts at 1,
+// and a comparison with a missing series is never true.
+func (m *metrics) initCounters(e redislock.Event) {
+	ctx := context.Background()
+	e.Kind = 0 // or attrs would call back
+	m.acquired.Add(ctx, 0, m.attrs(e, viaKey.String(redislock.ViaPush.String())))
+	m.renewals.Add(ctx, 0, m.attrs(e, outcomeKey.String("failed")))
+	m.acquisitions.Add(ctx, 0, m.attrs(e, outcomeKey.String("error")))
+	m.acquisitions.Add(ctx, 0, m.attrs(e, outcomeKey.String("timeout")))
 	for _, e.Kind = range []redislock.EventKind{redislock.EventLost, redislock.EventNotHeld, redislock.EventRevoked} {
-		m.ended.Add(context.Background(), 0, m.attrs(e, reasonKey.String(reason(e))))
+		m.ended.Add(ctx, 0, m.attrs(e, reasonKey.String(reason(e))))
 	}
 }
 
@@ -143,6 +170,8 @@ func (m *metrics) newSet(key seriesKey) metric.MeasurementOption {
 	set := metric.WithAttributeSet(attribute.NewSet(all...))
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.sets[key] = set
-	return set
+	if m.sets[key] == nil {
+		m.sets[key] = set
+	}
+	return m.sets[key]
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -46,7 +47,9 @@ func TestMetrics(t *testing.T) {
 		require.NoError(t, lock.Release(t.Context()))
 		require.Equal(t, []string{
 			"redislock.acquisitions{redislock.outcome=acquired} 2",
+			"redislock.acquisitions{redislock.outcome=error} 0",
 			"redislock.acquisitions{redislock.outcome=taken} 1",
+			"redislock.acquisitions{redislock.outcome=timeout} 0",
 			"redislock.extensions{} 1",
 			"redislock.hold{} 2 15",
 			"redislock.locks.acquired{redislock.via=free} 1",
@@ -56,9 +59,27 @@ func TestMetrics(t *testing.T) {
 			"redislock.locks.ended{redislock.reason=released} 1",
 			"redislock.locks.ended{redislock.reason=revoked} 0",
 			"redislock.locks.held{} 0",
+			"redislock.renewals{redislock.outcome=failed} 0",
 			"redislock.renewals{redislock.outcome=renewed} 1",
 			"redislock.wait{} 2 10",
 		}, tm.measured(t))
+	})
+}
+
+func TestJobsAndTermsAreMeasuredApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tm := newTelemetry()
+		observe := tm.observer()
+		tm.observer() // an idle observer must not hide the jobs of another
+		for id, purpose := range []redislock.Purpose{redislock.PurposeTerm, redislock.PurposeGeneral, redislock.PurposeTick, redislock.PurposeTick} {
+			observe(t.Context(), redislock.Event{Kind: redislock.EventAcquired, ID: uint64(id), Purpose: purpose, Waited: time.Second})
+			time.Sleep(time.Minute)
+		}
+		require.Subset(t, tm.measured(t), []string{"redislock.wait{} 1 1", "redislock.standby{} 3 3", "redislock.job.running{} 120"})
+		observe(t.Context(), redislock.Event{Kind: redislock.EventLost, ID: 2, Purpose: redislock.PurposeTick, Err: redislock.ErrLost})
+		require.Contains(t, tm.measured(t), "redislock.job.running{} 60")
+		observe(t.Context(), redislock.Event{Kind: redislock.EventReleased, ID: 3, Purpose: redislock.PurposeTick})
+		require.NotContains(t, strings.Join(tm.measured(t), " "), "redislock.job.running")
 	})
 }
 

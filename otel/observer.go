@@ -10,9 +10,9 @@
 // is not an error: if the lock is taken, the span status stays unset.
 //
 // A sibling span, redislock.hold, lasts from the grant until the lock ends, and
-// records renewals as events. It has an error status if the lock was lost or
-// revoked. Releasing the lock creates a redislock.release span under it. If the
-// acquisition's context has no span, redislock.hold is a child of
+// records the last 16 renewals as events. It has an error status if the lock was
+// lost or revoked. Releasing the lock creates a redislock.release span under it.
+// If the acquisition's context has no span, redislock.hold is a child of
 // redislock.acquire instead, so that each lock has a single trace.
 //
 // # Metrics
@@ -22,6 +22,8 @@
 //
 //	redislock.locks.held      locks that this process holds
 //	redislock.wait            wait time of successful acquisitions
+//	redislock.standby         likewise, for scheduled jobs and elections instead
+//	redislock.job.running     age of the oldest scheduled job in progress
 //	redislock.hold            time for which locks were held
 //	redislock.acquisitions    attempts to get a lock, by redislock.outcome
 //	redislock.locks.acquired  locks acquired, by redislock.via

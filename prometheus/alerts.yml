@@ -44,10 +44,19 @@ groups:
           summary: 'Callers in {{ $labels.job }} wait {{ $value | humanizeDuration }} for locks{{ with $labels.name }} "{{ . }}"{{ end }}'
           description: This is the 95th percentile. Locks are held for too long, or too many callers contend for one name.
 
+      - alert: RedislockJobHangs
+        expr: |
+          max by (job, name) (redislock_job_running_seconds) > 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A scheduled job {{ with $labels.name }}"{{ . }}" {{ end }}of {{ $labels.job }} has been running for {{ $value | humanizeDuration }}'
+          description: No host can run a later tick until it ends. Revoke its lock or restart its process.
+
       - alert: RedislockPolls
         expr: |
           sum by (job) (increase(redislock_locks_acquired_total{via="poll"}[30m]))
-            > sum by (job) (increase(redislock_locks_acquired_total{via="push"}[30m]))
+            > sum by (job) (increase(redislock_locks_acquired_total{via=~"poll|push"}[30m])) / 2
             and sum by (job) (redislock_polling_total) > 0
         for: 10m
         labels:

@@ -106,6 +106,25 @@ tests:
               summary: Callers in shop wait 29s for locks "report"
               description: This is the 95th percentile. Locks are held for too long, or too many callers contend for one name.
 
+  - name: one scheduled job hangs, and another is merely slow
+    interval: 1m
+    input_series:
+      - series: redislock_job_running_seconds{job="shop", instance="a", name="report"}
+        values: 0+60x90
+      - series: redislock_job_running_seconds{job="shop", instance="b", name="report"}
+        values: 0x90
+      - series: redislock_job_running_seconds{job="shop", instance="a", name="backup"}
+        values: 0+60x44 0+60x45
+    alert_rule_test:
+      - {alertname: RedislockJobHangs, eval_time: 59m}
+      - alertname: RedislockJobHangs
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {job: shop, name: report, severity: warning}
+            exp_annotations:
+              summary: A scheduled job "report" of shop has been running for 1h 20m 0s
+              description: No host can run a later tick until it ends. Revoke its lock or restart its process.
+
   - name: one job polls, another did so once, and a quorum always does
     interval: 1m
     input_series:
@@ -113,8 +132,6 @@ tests:
         values: 1x60
       - series: redislock_locks_acquired_total{job="shop", via="poll"}
         values: 0+5x60
-      - series: redislock_locks_acquired_total{job="shop", via="push"}
-        values: 0x60
       - series: redislock_polling_total{job="bank"}
         values: 1x60
       - series: redislock_locks_acquired_total{job="bank", via="poll"}

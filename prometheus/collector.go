@@ -73,14 +73,27 @@ func (c *Collector) Describe(descs chan<- *prometheus.Desc) {
 
 // Collect implements [prometheus.Collector].
 func (c *Collector) Collect(metrics chan<- prometheus.Metric) {
+	c.measureJobs()
 	c.polling.Collect(metrics)
 	for _, v := range c.vectors.all() {
 		v.Collect(metrics)
 	}
 }
 
+func (c *Collector) measureJobs() {
+	if c.all != nil {
+		c.all.measureJobs()
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, s := range c.groups {
+		s.measureJobs()
+	}
+}
+
 // Observe records a lock event. Pass it to [redislock.WithObserver]. It does
-// not block, and allocates only when it first sees a label value.
+// not block, and allocates only when it first sees a label value or tracks a
+// scheduled job.
 func (c *Collector) Observe(_ context.Context, e redislock.Event) {
 	if e.Kind == redislock.EventPolling { // polling events have no name
 		c.polling.Inc()

@@ -209,6 +209,25 @@ func TestDurationsAreInSeconds(t *testing.T) {
 	require.Contains(t, samples, `redislock_hold_seconds_bucket{le="3"} 1`)
 }
 
+func TestJobsAndTermsAreMeasuredApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for labels, c := range map[string]*Collector{"": NewCollector(), `{name="A"}`: NewCollector(WithNameLabel(strings.ToUpper))} {
+			for id, purpose := range []redislock.Purpose{redislock.PurposeTerm, redislock.PurposeGeneral, redislock.PurposeTick, redislock.PurposeTick} {
+				c.Observe(t.Context(), redislock.Event{Kind: redislock.EventAcquired, Name: "a", ID: uint64(id), Purpose: purpose})
+				time.Sleep(time.Minute)
+			}
+			running := "redislock_job_running_seconds" + labels
+			require.Subset(t, nonzeroSamples(t, c), []string{
+				"redislock_wait_seconds_count" + labels + " 1", "redislock_standby_seconds_count" + labels + " 3", running + " 120",
+			})
+			c.Observe(t.Context(), redislock.Event{Kind: redislock.EventLost, Name: "a", ID: 2, Purpose: redislock.PurposeTick})
+			require.Contains(t, scrape(t, c), running+" 60\n")
+			c.Observe(t.Context(), redislock.Event{Kind: redislock.EventReleased, Name: "a", ID: 3, Purpose: redislock.PurposeTick})
+			require.Contains(t, scrape(t, c), running+" 0\n")
+		}
+	})
+}
+
 func TestUnsortedBucketsPanic(t *testing.T) {
 	require.Panics(t, func() { WithWaitBuckets(2, 1) })
 	require.Panics(t, func() { WithHoldBuckets(2, 1) })

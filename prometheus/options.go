@@ -17,7 +17,7 @@ var defaultBuckets = []float64{0.001, 0.005, 0.025, 0.1, 0.5, 1, 5, 10, 30, 60, 
 // name to the label's value, such as "order:42" to "order". By default, or if f
 // is nil, the label is omitted.
 //
-// Each value adds about fifty series for the life of the process, so f must
+// Each value adds about seventy series for the life of the process, so f must
 // return at most a few dozen distinct values. It must be deterministic and safe
 // for concurrent use, and must not block. It is also called with names that
 // redislock rejected.
@@ -26,8 +26,8 @@ func WithNameLabel(f func(name string) string) Option {
 }
 
 // WithWaitBuckets sets the upper bounds, in seconds, of the buckets of
-// redislock_wait_seconds. The defaults range from 1 ms to two hours. It panics
-// if the bounds are not strictly increasing.
+// redislock_wait_seconds and redislock_standby_seconds. The defaults range from
+// 1 ms to two hours. It panics if the bounds are not strictly increasing.
 func WithWaitBuckets(seconds ...float64) Option {
 	mustIncrease("WithWaitBuckets", seconds)
 	return func(o *options) { o.waitBuckets = seconds }

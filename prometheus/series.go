@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -12,8 +13,8 @@ import (
 
 // vectors holds the metrics that support the name label.
 type vectors struct {
-	held                                    *prometheus.GaugeVec
-	waited, heldFor                         *prometheus.HistogramVec
+	held, running                           *prometheus.GaugeVec
+	waited, stoodBy, heldFor                *prometheus.HistogramVec
 	acquisitions, acquired, renewals, ended *prometheus.CounterVec
 	extensions, undone                      *prometheus.CounterVec
 }
@@ -29,11 +30,14 @@ func newVectors(o options) vectors {
 	histogram := func(name, help string, buckets []float64) *prometheus.HistogramVec {
 		return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets}, names)
 	}
+	gauge := func(name, help string) *prometheus.GaugeVec {
+		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, names)
+	}
 	return vectors{
-		held: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "redislock_locks_held", Help: "Locks that this process holds.",
-		}, names),
-		waited:  histogram("redislock_wait_seconds", "Wait time of successful acquisitions.", o.waitBuckets),
+		held:    gauge("redislock_locks_held", "Locks that this process holds."),
+		running: gauge("redislock_job_running_seconds", "Time for which the oldest scheduled job in progress has been running."),
+		waited:  histogram("redislock_wait_seconds", "Wait time of successful acquisitions, except for scheduled jobs and elections.", o.waitBuckets),
+		stoodBy: histogram("redislock_standby_seconds", "Wait time of successful acquisitions for scheduled jobs and elections.", o.waitBuckets),
 		heldFor: histogram("redislock_hold_seconds", "Time for which locks were held, however they ended.", o.holdBuckets),
 
 		acquisitions: counter("redislock_acquisitions_total", "Attempts to get a lock, by how they ended.", "outcome"),
@@ -47,7 +51,8 @@ func newVectors(o options) vectors {
 
 func (v *vectors) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		v.held, v.waited, v.heldFor, v.acquisitions, v.acquired, v.renewals, v.extensions, v.ended, v.undone,
+		v.held, v.running, v.waited, v.stoodBy, v.heldFor,
+		v.acquisitions, v.acquired, v.renewals, v.extensions, v.ended, v.undone,
 	}
 }
 
@@ -55,10 +60,12 @@ func (v *vectors) all() []prometheus.Collector {
 // front, because Prometheus misses the first increase of a counter that starts
 // at 1.
 type series struct {
-	held                                    prometheus.Gauge
-	waited, heldFor                         prometheus.Observer
+	held, running                           prometheus.Gauge
+	waited, stoodBy, heldFor                prometheus.Observer
 	acquisitions, acquired, renewals, ended map[string]prometheus.Counter // by the value of their label
 	extensions, undone                      prometheus.Counter
+
+	jobs runningJobs
 }
 
 // series creates the series for one value of the name label. Omit name if the
@@ -73,7 +80,9 @@ func (v *vectors) series(name ...string) *series {
 	}
 	return &series{
 		held:    v.held.WithLabelValues(name...),
+		running: v.running.WithLabelValues(name...),
 		waited:  v.waited.WithLabelValues(name...),
+		stoodBy: v.stoodBy.WithLabelValues(name...),
 		heldFor: v.heldFor.WithLabelValues(name...),
 
 		acquisitions: counters(v.acquisitions, "acquired", "taken", "canceled", "timeout", "not_held", "invalid", "error"),
@@ -83,6 +92,8 @@ func (v *vectors) series(name ...string) *series {
 		extensions: v.extensions.WithLabelValues(name...),
 		ended:      counters(v.ended, "released", "unconfirmed", "detached", "not_held", "lost", "revoked"),
 		undone:     v.undone.WithLabelValues(name...),
+
+		jobs: runningJobs{began: make(map[uint64]time.Time)},
 	}
 }
 
@@ -90,12 +101,7 @@ func (v *vectors) series(name ...string) *series {
 func (s *series) observe(e redislock.Event) {
 	switch e.Kind {
 	case redislock.EventAcquired:
-		s.held.Inc()
-		s.waited.Observe(e.Waited.Seconds())
-		s.acquisitions["acquired"].Inc()
-		if via := s.acquired[e.Via.String()]; via != nil { // nil for an unknown Via
-			via.Inc()
-		}
+		s.begin(e)
 	case redislock.EventRefused:
 		s.acquisitions[failureOutcome(e.Err)].Inc()
 	case redislock.EventRenewed:
@@ -117,7 +123,30 @@ func (s *series) observe(e redislock.Event) {
 	}
 }
 
+func (s *series) begin(e redislock.Event) {
+	waited := s.waited
+	switch e.Purpose {
+	case redislock.PurposeTick:
+		s.jobs.begin(e.ID)
+		waited = s.stoodBy
+	case redislock.PurposeTerm:
+		waited = s.stoodBy
+	}
+	s.held.Inc()
+	waited.Observe(e.Waited.Seconds())
+	s.acquisitions["acquired"].Inc()
+	if via := s.acquired[e.Via.String()]; via != nil { // nil for an unknown Via
+		via.Inc()
+	}
+}
+
+// measureJobs updates the gauge that changes without events.
+func (s *series) measureJobs() { s.running.Set(s.jobs.oldest().Seconds()) }
+
 func (s *series) end(e redislock.Event, reason string) {
+	if e.Purpose == redislock.PurposeTick {
+		s.jobs.end(e.ID)
+	}
 	s.held.Dec()
 	s.heldFor.Observe(e.Held.Seconds())
 	s.ended[reason].Inc()
