@@ -17,7 +17,8 @@ const (
 	viaKey      = attribute.Key("redislock.via")
 	attemptsKey = attribute.Key("redislock.questions")
 	reasonKey   = attribute.Key("redislock.reason")
-	leftKey     = attribute.Key("redislock.left") // remaining lease, in seconds
+	renewalsKey = attribute.Key("redislock.renewals") // including failures and extensions
+	leftKey     = attribute.Key("redislock.left")     // remaining lease, in seconds
 )
 
 // outcome classifies the result of an acquisition. A network timeout counts as

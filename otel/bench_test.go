@@ -1,6 +1,8 @@
 package redislockotel
 
 import (
+	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -28,6 +30,33 @@ func BenchmarkLock(b *testing.B) {
 			for b.Loop() {
 				observe(b.Context(), acquired)
 				observe(b.Context(), released)
+			}
+		})
+	}
+}
+
+// BenchmarkHeldLock measures the memory that the observer keeps for a sampled
+// lock, before and after many renewals.
+func BenchmarkHeldLock(b *testing.B) {
+	heap := func() float64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc)
+	}
+	for _, renewals := range []int{0, 200} {
+		b.Run(fmt.Sprint(renewals, " renewals"), func(b *testing.B) {
+			const locks = 1000
+			for b.Loop() {
+				observe, before := NewObserver(WithTracerProvider(sdktrace.NewTracerProvider())), heap()
+				for id := range uint64(locks) {
+					observe(b.Context(), redislock.Event{Kind: redislock.EventAcquired, Name: "a", ID: id})
+					for range renewals {
+						observe(b.Context(), redislock.Event{Kind: redislock.EventRenewed, Name: "a", ID: id})
+					}
+				}
+				b.ReportMetric((heap()-before)/locks, "B/lock")
+				runtime.KeepAlive(observe)
 			}
 		})
 	}

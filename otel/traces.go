@@ -21,20 +21,14 @@ type traces struct {
 	attributes []attribute.KeyValue
 
 	mu    sync.Mutex
-	holds map[uint64]hold // open hold spans by Event.ID
-}
-
-// hold is the span of a lock that is held.
-type hold struct {
-	trace.Span
-	began time.Time
+	holds map[uint64]*hold // open hold spans by Event.ID
 }
 
 func newTraces(c *config) *traces {
 	return &traces{
 		tracer:     c.tracers.Tracer(Scope, trace.WithSchemaURL(semconv.SchemaURL)),
 		attributes: c.attributes,
-		holds:      make(map[uint64]hold),
+		holds:      make(map[uint64]*hold),
 	}
 }
 
@@ -89,24 +83,18 @@ func (t *traces) startHold(ctx context.Context, began time.Time, e redislock.Eve
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.holds[e.ID] = hold{span, began}
+	t.holds[e.ID] = &hold{Span: span, began: began}
 }
 
-// recordRenewal adds an event to the hold span; the SDK keeps the last 128.
-// Using linked root spans instead would flood the backend with thousands of
-// traces for a lock held for a day.
+// recordRenewal notes a renewal for the hold span. Using linked root spans
+// instead would flood the backend with thousands of traces for a lock held for a
+// day.
 func (t *traces) recordRenewal(e redislock.Event) {
 	t.mu.Lock()
-	h, sampled := t.holds[e.ID]
-	t.mu.Unlock()
-	if !sampled {
-		return
+	defer t.mu.Unlock()
+	if h, sampled := t.holds[e.ID]; sampled {
+		h.note(e)
 	}
-	attributes := []attribute.KeyValue{leftKey.Float64(e.Left.Seconds())}
-	if e.Err != nil {
-		attributes = append(attributes, semconv.ExceptionMessage(validUTF8(e.Err.Error())))
-	}
-	h.AddEvent(e.Kind.String(), trace.WithAttributes(attributes...))
 }
 
 // endHold ends the hold span at the time the lock ended, which may be earlier
@@ -122,6 +110,7 @@ func (t *traces) endHold(ctx context.Context, e redislock.Event) {
 	if !e.Releasing.IsZero() {
 		t.recordRelease(ctx, h, e)
 	}
+	h.addRenewals()
 	why := reason(e)
 	h.SetAttributes(reasonKey.String(why))
 	if e.Kind != redislock.EventReleased {
@@ -136,7 +125,7 @@ func (t *traces) endHold(ctx context.Context, e redislock.Event) {
 
 // recordRelease records the release span, with a link to the caller's span if
 // that is in another trace.
-func (t *traces) recordRelease(ctx context.Context, h hold, e redislock.Event) {
+func (t *traces) recordRelease(ctx context.Context, h *hold, e redislock.Event) {
 	_, span := t.start(trace.ContextWithSpan(ctx, h.Span), "redislock.release", e.Releasing, e)
 	caller := trace.SpanContextFromContext(ctx)
 	if caller.IsValid() && caller.TraceID() != h.SpanContext().TraceID() {

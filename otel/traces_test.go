@@ -190,6 +190,23 @@ func TestFailedRenewalsAreEvents(t *testing.T) {
 	})
 }
 
+func TestLongHoldKeepsOnlyLastRenewals(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *redislocktest.Redis, tm *telemetry) {
+		lock := acquire(t, r)
+		for range 200 {
+			time.Sleep(time.Second)
+			require.NoError(t, lock.Extend(t.Context(), time.Minute))
+		}
+		require.NoError(t, lock.Release(t.Context()))
+		hold := tm.ended("redislock.hold")[0]
+		require.Equal(t, "200", attributeOf(hold, renewalsKey))
+		require.Len(t, hold.Events, keptRenewals)
+		for i, e := range hold.Events {
+			require.Equal(t, time.Duration(keptRenewals-1-i)*time.Second, hold.EndTime.Sub(e.Time))
+		}
+	})
+}
+
 // Unsampled locks produce no spans and retain no state.
 func TestUnsampledLocksTakeNoMemory(t *testing.T) {
 	tm := newTelemetry(sdktrace.WithSampler(sdktrace.NeverSample()))
