@@ -26,6 +26,7 @@ updates:
       - /cmd/redislock
       - /examples
       - /examples/migration
+      - /internal/test/alerts
       - /internal/test/linearizability
     schedule:
       interval: monthly

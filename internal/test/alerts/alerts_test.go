@@ -1,0 +1,196 @@
+package alerts
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/transport"
+	"github.com/redislock/redislock/leader"
+	"github.com/redislock/redislock/schedule"
+)
+
+const (
+	rulesFile = "../../../prometheus/alerts.yml"
+	ttl       = time.Minute
+	faultTime = 5*time.Minute + 5*time.Second
+)
+
+// A workload is what each host does until ctx ends.
+type workload func(ctx context.Context, lk *redislock.Locker) error
+
+func work(ctx context.Context, d time.Duration) error {
+	transport.Sleep(ctx, d)
+	return ctx.Err()
+}
+
+// job runs once a minute on one host, and takes d.
+func job(d time.Duration) workload {
+	return func(ctx context.Context, lk *redislock.Locker) error {
+		return schedule.Run(ctx, lk, "a", schedule.Every(time.Minute), ttl,
+			func(ctx context.Context, _ time.Time, _ *redislock.Lock) error { return work(ctx, d) })
+	}
+}
+
+// terms makes each leader step down after d.
+func terms(d time.Duration) workload {
+	return func(ctx context.Context, lk *redislock.Locker) error {
+		return leader.New(lk, "a", ttl).Run(ctx, func(ctx context.Context, _ int64) error { return work(ctx, d) })
+	}
+}
+
+// sections makes every host hold the lock for d, at the start of each minute.
+func sections(d time.Duration) workload {
+	return func(ctx context.Context, lk *redislock.Locker) error {
+		for work(ctx, time.Until(schedule.Every(time.Minute).Next(time.Now()))) == nil {
+			err := lk.WithLock(ctx, "a", ttl, func(ctx context.Context, _ *redislock.Lock) error { return work(ctx, d) })
+			if err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	}
+}
+
+type scenario struct {
+	name     string
+	workload workload
+	length   time.Duration
+	fault    func(*fakeredis.Redis) // strikes at faultTime
+	fires    string                 // the only alert that does, if any
+}
+
+var scenarios = []scenario{
+	{name: "healthy job", workload: job(12 * time.Second), length: 2 * time.Hour},
+	{name: "healthy election", workload: terms(4 * time.Minute), length: 30 * time.Minute},
+	{name: "lasting leader", workload: terms(24 * time.Hour), length: 70 * time.Minute},
+	{name: "short waits", workload: sections(time.Second), length: 30 * time.Minute},
+	{name: "long waits", workload: sections(12 * time.Second), length: 30 * time.Minute, fires: "RedislockWaitsLong"},
+	{name: "hung job", workload: job(24 * time.Hour), length: 70 * time.Minute, fires: "RedislockJobHangs"},
+	{
+		name: "deleted lock", workload: job(12 * time.Second), length: 15 * time.Minute, fires: "RedislockLost",
+		fault: func(r *fakeredis.Redis) { r.Del("lock:a") },
+	},
+	{
+		name: "outage", workload: job(time.Second), length: 15 * time.Minute, fires: "RedislockUnavailable",
+		fault: func(r *fakeredis.Redis) { r.Net.Down() },
+	},
+	{
+		name: "every other renewal fails", workload: terms(24 * time.Hour), length: 15 * time.Minute, fires: "RedislockRenewalsFail",
+		fault: func(r *fakeredis.Redis) {
+			var renewals atomic.Int32
+			r.FailWith(func(op string) string {
+				if op == "extend" && renewals.Add(1)%2 == 0 {
+					return "BUSY Redis is busy running a script"
+				}
+				return ""
+			})
+		},
+	},
+	{
+		name: "no channels", workload: job(2 * time.Second), length: 30 * time.Minute, fires: "RedislockPolls",
+		fault: func(r *fakeredis.Redis) {
+			r.OnCommand(func(cmd string, _ ...string) string {
+				if cmd == "SUBSCRIBE" {
+					return "NOPERM this user has no permissions to access one of the channels used as arguments"
+				}
+				return ""
+			})
+		},
+	},
+}
+
+// run returns the series that three hosts produce.
+func (s scenario) run(t *testing.T) (series []map[string]string) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		ctx, stop := context.WithCancel(t.Context())
+		var hosts sync.WaitGroup
+		defer hosts.Wait()
+		defer stop()
+		scraper := newScraper(t)
+		for i := range 3 {
+			lk := redislock.New(r.Connect(), scraper.addHost(i)...)
+			hosts.Go(func() {
+				if err := s.workload(ctx, lk); ctx.Err() == nil {
+					t.Errorf("host %d stopped: %v", i, err)
+				}
+			})
+		}
+		if s.fault != nil {
+			time.AfterFunc(faultTime, func() { s.fault(r) })
+		}
+		time.Sleep(time.Second / 2) // scrape while the jobs run
+		for range s.length/scrapeInterval + 1 {
+			scraper.scrape()
+			time.Sleep(scrapeInterval)
+		}
+		series = scraper.inputSeries()
+	})
+	return series
+}
+
+type object = map[string]any
+
+// expectation returns a promtool test that expr yields 1 for each module, with the
+// given further labels, or that it yields nothing.
+func (s scenario) expectation(expr, labels string, present bool) object {
+	var samples []object
+	for _, module := range modules {
+		if present {
+			samples = append(samples, object{"labels": fmt.Sprintf("{job=%q,%s}", module, labels), "value": 1})
+		}
+	}
+	return object{"expr": expr, "eval_time": s.length.String(), "exp_samples": samples}
+}
+
+func TestAlertsFireOnlyForTrouble(t *testing.T) {
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		t.Skipf("cannot evaluate the rules: %v (Debian: prometheus)", err)
+	}
+	rules, err := filepath.Abs(rulesFile)
+	require.NoError(t, err)
+	for _, s := range scenarios {
+		t.Run(s.name, func(t *testing.T) {
+			const everFired = `group by (job, alertname) (count_over_time(ALERTS{alertstate="firing"}[1d]))`
+			text, err := json.Marshal(object{ // JSON is YAML
+				"rule_files": []string{rules},
+				"tests": []object{{
+					"interval": scrapeInterval.String(), "input_series": s.run(t),
+					"promql_expr_test": []object{
+						s.expectation(everFired, fmt.Sprintf("alertname=%q", s.fires), s.fires != ""),
+						s.expectation(`group by (job) (redislock_acquisitions_total{outcome="acquired"} > 0)`, "", true),
+					},
+				}},
+			})
+			require.NoError(t, err)
+			file := filepath.Join(t.TempDir(), "test.yml")
+			require.NoError(t, os.WriteFile(file, text, 0o600))
+			out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", file).CombinedOutput()
+			require.NoError(t, err, "%s", out)
+		})
+	}
+}
+
+func TestEveryAlertHasScenario(t *testing.T) {
+	rules, err := os.ReadFile(rulesFile)
+	require.NoError(t, err)
+	alerts := regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(rules), -1)
+	require.NotEmpty(t, alerts)
+	for _, m := range alerts {
+		require.True(t, slices.ContainsFunc(scenarios, func(s scenario) bool { return s.fires == m[1] }), m[1])
+	}
+}

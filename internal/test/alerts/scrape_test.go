@@ -1,0 +1,100 @@
+package alerts
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+	"github.com/stretchr/testify/require"
+	otelprom "go.opentelemetry.io/otel/exporters/prometheus"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+
+	"github.com/redislock/redislock"
+	redislockotel "github.com/redislock/redislock/otel"
+	redislockprom "github.com/redislock/redislock/prometheus"
+)
+
+const scrapeInterval = time.Minute
+
+// modules are the values of the label job. Each host is scraped once for each.
+var modules = []string{"prometheus", "otel"}
+
+// A scraper does what Prometheus would.
+type scraper struct {
+	t        *testing.T
+	labelmap *regexp.Regexp
+	targets  map[string]prometheus.Gatherer // by their labels
+	scrapes  int
+	values   map[string][]string // by series, in promtool's notation
+}
+
+func newScraper(t *testing.T) *scraper {
+	page, err := os.ReadFile("../../../docs/telemetry.md")
+	require.NoError(t, err)
+	rule := regexp.MustCompile(`action: labelmap\s+regex: (\S+)`).FindSubmatch(page)
+	require.NotNil(t, rule)
+	return &scraper{
+		t: t, labelmap: regexp.MustCompile(`\b` + string(rule[1]) + `=("[^"]*")`),
+		targets: make(map[string]prometheus.Gatherer), values: make(map[string][]string),
+	}
+}
+
+// addHost returns the options of a Locker that both modules observe.
+func (s *scraper) addHost(instance int) []redislock.Option {
+	target := func(module string) *prometheus.Registry {
+		registry := prometheus.NewRegistry()
+		s.targets[fmt.Sprintf(`job=%q,instance="%d"`, module, instance)] = registry
+		return registry
+	}
+	collector := redislockprom.NewCollector()
+	target("prometheus").MustRegister(collector)
+	exporter, err := otelprom.New(otelprom.WithRegisterer(target("otel")))
+	require.NoError(s.t, err)
+	meters := sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter))
+	return []redislock.Option{
+		redislock.WithObserver(collector.Observe),
+		redislock.WithObserver(redislockotel.NewObserver(redislockotel.WithMeterProvider(meters))),
+	}
+}
+
+var sample = regexp.MustCompile(`(?m)^(redislock_\w+)(?:\{(.*)\})? (\S+)$`)
+
+func (s *scraper) scrape() {
+	for target, registry := range s.targets {
+		families, err := registry.Gather()
+		require.NoError(s.t, err)
+		var text bytes.Buffer
+		for _, family := range families {
+			_, err := expfmt.MetricFamilyToText(&text, family)
+			require.NoError(s.t, err)
+		}
+		for _, m := range sample.FindAllStringSubmatch(text.String(), -1) {
+			series := fmt.Sprintf("%s{%s,%s}", m[1], target, s.labelmap.ReplaceAllString(m[2], "$0,$1=$2"))
+			if s.values[series] == nil {
+				s.values[series] = slices.Repeat([]string{"_"}, s.scrapes)
+			}
+			s.values[series] = append(s.values[series], m[3])
+		}
+	}
+	s.scrapes++
+	for series, values := range s.values {
+		if len(values) < s.scrapes {
+			s.values[series] = append(values, "stale")
+		}
+	}
+}
+
+// inputSeries returns the scraped series as the input of a promtool test.
+func (s *scraper) inputSeries() (all []map[string]string) {
+	for series, values := range s.values {
+		all = append(all, map[string]string{"series": series, "values": strings.Join(values, " ")})
+	}
+	return all
+}
