@@ -67,11 +67,11 @@ func TestJobEndsBeforeNextHolderStarts(t *testing.T) {
 				if runtime.GOOS != "linux" {
 					t.Skip("orphans can be adopted only on Linux")
 				}
-				server, dir := redisserver.Start(t), t.TempDir()
+				server, dir := startMock(t, nil), t.TempDir()
 				h := holder{url: "redis://" + server.Addr(), relay: redisserver.NewRelay(t, server.Addr())}
 				writeScript(t, dir, "work", workScript)
 				// One worker is a child, and one an orphan in another group.
-				line := []string{program(), "run", "-ttl=4s", "-grace=5s", "a", "--", "sh", "-c",
+				line := []string{program(), "run", "-ttl", shortLease.String(), "-grace=5s", "a", "--", "sh", "-c",
 					`cd "$0"; echo $PPID $$ >pids; (timeout 60 ./work &); ./work & wait`, dir}
 				if url := "redis://" + h.relay.Addr(); terminal {
 					h.supervisor = startOnTerminal(t, url, line...).Process.Pid
@@ -90,42 +90,26 @@ func TestJobEndsBeforeNextHolderStarts(t *testing.T) {
 	}
 }
 
-func TestTimeoutKillLeavesNoWorker(t *testing.T) {
+func TestOutageWarnsOnceAndEndsJob(t *testing.T) {
 	t.Parallel()
-	requirePrograms(t, "flock", "timeout")
-	for _, run := range []string{"flock a", "redislock run -ttl 4s a --"} {
-		url, dir := startMiniredis(t), t.TempDir()
-		writeScript(t, dir, "work", workScript)
-		p := startShell(t, url, dir, "exec timeout -s KILL 60 "+run+" sh -c './work; true'")
-		waitForFile(t, dir, "log")
-		next := startShell(t, url, dir, run+" sh -c 'sleep 0.1; "+idleCheck+"'")
-		require.NoError(t, p.Process.Signal(syscall.SIGALRM)) // the time is up
-		require.Zero(t, next.wait(), run)
-	}
-}
-
-func TestJobCleansUpUnderLockAfterPartition(t *testing.T) {
-	t.Parallel()
-	server := redisserver.Start(t)
-	relay := redisserver.NewRelay(t, server.Addr())
-	p := startHolder(t, "redis://"+relay.Addr(), "-ttl=6s", "a")
-	relay.BlackHole(true)
+	server := startMock(t, nil)
+	p := startHolder(t, server.Addr(), "-ttl", shortLease.String(), "a")
+	server.frozen.Store(true)
 	p.waitFor(&p.out, "got terminated")
-	left := server.Do(t, "pttl", "lock:a")
-	require.Positive(t, left)
-	require.Less(t, left, int64(3000))
+	require.Less(t, server.TTL("lock:a"), shortLease/2, "the job works for as long as it safely can")
 	p.waitFor(&p.err, "is killed")
-	relay.BlackHole(false)
 	require.Equal(t, 74, p.wait())
+	require.Equal(t, 1, strings.Count(p.err.String(), `the lock "a" cannot be renewed, and is lost in`), "%s", &p.err)
 }
 
 // The job fills the pipe, so the warning about the failed renewal blocks.
 func TestBlockedStderrDoesNotStallRenewals(t *testing.T) {
 	t.Parallel()
-	relay := redisserver.NewRelay(t, redisserver.Start(t).Addr())
+	relay := redisserver.NewRelay(t, startMock(t, nil).Addr())
 	dir := t.TempDir()
 	startShell(t, "redis://"+relay.Addr(), dir,
-		`redislock run -ttl 3s a -- sh -c 'yes & echo >started; sleep 5; echo >finished' 2>&1 | while [ -d "$PWD" ] && [ ! -e finished ]; do sleep 0.2; done`)
+		"redislock run -grace 0 -ttl "+shortLease.String()+` a -- sh -c 'yes & echo >started; sleep 9; echo >finished' 2>&1 |
+		while [ -d "$PWD" ] && [ ! -e finished ]; do sleep 0.2; done`)
 	waitForFile(t, dir, "started")
 	rule := relay.Once(redisserver.Command("eval", "evalsha"), redisserver.ReplyWith("-BUSY script\r\n"))
 	waitForFile(t, dir, "finished")

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -27,9 +28,9 @@ func childNamed(t *testing.T, parent int, name string) (pid int) {
 }
 
 // startWaiter starts a run that waits for the lock "a", and finds its helpers.
-func startWaiter(t *testing.T, url string) (p *process, guard, starter int) {
+func startWaiter(t *testing.T, url string, ttl time.Duration) (p *process, guard, starter int) {
 	t.Helper()
-	p = start(t, url, "run", "-ttl=3s", "-grace=100ms", "a", "--", "echo", "ran")
+	p = start(t, url, "run", "-ttl", ttl.String(), "-grace=100ms", "a", "--", "echo", "ran")
 	waitForQueue(t, url, "a")
 	guard = childNamed(t, p.Process.Pid, "lock-guard")
 	return p, guard, childNamed(t, guard, "lock-starter")
@@ -40,7 +41,7 @@ func TestGuardLeavesSessionBeforeLockIsHeld(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	startHolder(t, url, "a")
-	p, guard, starter := startWaiter(t, url)
+	p, guard, starter := startWaiter(t, url, time.Minute)
 	for pid, want := range map[int]int{guard: guard, starter: p.Process.Pid} {
 		session, err := unix.Getsid(pid)
 		require.NoError(t, err)
@@ -59,7 +60,7 @@ func TestSignaledStarterRunsNoCommand(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGKILL} {
 		url := startMiniredis(t)
 		holder := startHolder(t, url, "a")
-		p, _, starter := startWaiter(t, url)
+		p, _, starter := startWaiter(t, url, time.Minute)
 		require.NoError(t, syscall.Kill(starter, s))
 		holder.wait()
 		require.Equal(t, 128+int(s), p.wait())
@@ -71,7 +72,7 @@ func TestStoppedStarterEndsWithLease(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	holder := startHolder(t, url, "a")
-	p, _, starter := startWaiter(t, url)
+	p, _, starter := startWaiter(t, url, shortLease)
 	require.NoError(t, syscall.Kill(starter, syscall.SIGSTOP))
 	holder.wait()
 	require.Eventually(t, func() bool {

@@ -18,7 +18,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -29,6 +28,10 @@ import (
 const (
 	waitTimeout = 30 * time.Second // generous, for busy machines
 	tick        = 10 * time.Millisecond
+
+	// shortLease is for tests that wait for a renewal or an expiry. Its holder
+	// survives a stall of about two seconds. Other tests use a long lease.
+	shortLease = 6 * time.Second
 
 	// echoVariable makes the test binary run echoSignals instead of the tests.
 	echoVariable = "REDISLOCK_TEST_ECHO"
@@ -223,15 +226,10 @@ func invoke(t *testing.T, url string, args ...string) *process {
 	return p
 }
 
-// startMiniredis returns the URL of an in-process Redis whose keys expire in
-// real time.
+// startMiniredis returns the URL of an in-process Redis.
 func startMiniredis(t *testing.T) string {
 	t.Helper()
-	server := miniredis.NewMiniRedis()
-	server.ClockTTL(true)
-	require.NoError(t, server.Start())
-	t.Cleanup(server.Close)
-	return "redis://" + server.Addr()
+	return "redis://" + startMock(t, nil).Addr()
 }
 
 // requirePrograms skips the test if a program is missing, or fails it in CI.

@@ -14,7 +14,7 @@ import (
 )
 
 // A mockServer is a miniredis that records its requests, can freeze, and can
-// act as a sentinel.
+// act as a sentinel. Its keys expire in real time.
 type mockServer struct {
 	*miniredis.Miniredis
 	requests output // one line for each, in lower case

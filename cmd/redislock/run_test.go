@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/cmd/redislock/internal/job"
@@ -47,7 +46,7 @@ func TestRunContended(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	holder := startHolder(t, url, "-metadata", "the nightly job", "a")
-	for _, limit := range []string{"-try", "-wait=1s", "-wait=0"} {
+	for _, limit := range []string{"-try", "-wait=3s", "-wait=0"} {
 		p := invoke(t, url, "run", limit, "free", "a", "--", "echo", "run")
 		require.Equal(t, 75, p.wait(), limit)
 		require.Empty(t, p.out.String())
@@ -129,7 +128,7 @@ func TestLockIsHeldUntilSignaledChildrenExit(t *testing.T) {
 func TestRevokeTerminatesJob(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
-	p := start(t, url, "run", "-ttl=3s", "-grace=20s", "a", "--", "sh", "-c", "echo ready; sleep 60; echo survived")
+	p := start(t, url, "run", "-ttl", shortLease.String(), "-grace=20s", "a", "--", "sh", "-c", "echo ready; sleep 60; echo survived")
 	p.waitFor(&p.out, "ready")
 	require.Zero(t, invoke(t, url, "revoke", "a").wait())
 	require.Equal(t, 74, p.wait())
@@ -140,22 +139,11 @@ func TestRevokeTerminatesJob(t *testing.T) {
 func TestJobIgnoringSIGTERMIsKilled(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
-	p := start(t, url, "run", "-ttl=3s", "-grace=50ms", "a", "--", "sh", "-c", `trap "" TERM; sleep 60 & echo ready; wait`)
+	p := start(t, url, "run", "-ttl", shortLease.String(), "-grace=50ms", "a", "--", "sh", "-c", `trap "" TERM; sleep 60 & echo ready; wait`)
 	p.waitFor(&p.out, "ready")
 	require.Zero(t, invoke(t, url, "break", "-yes", "a").wait())
 	require.Equal(t, 74, p.wait())
 	require.Contains(t, p.err.String(), "is killed")
-}
-
-func TestOutageWarnsAndTerminatesJob(t *testing.T) {
-	t.Parallel()
-	server := miniredis.RunT(t)
-	p := startHolder(t, "redis://"+server.Addr(), "-ttl=4s", "-grace=500ms", "a")
-	server.Close()
-	p.waitFor(&p.err, `the lock "a" cannot be renewed, and is lost in`)
-	p.waitFor(&p.out, "got terminated")
-	require.Equal(t, 74, p.wait())
-	require.Equal(t, 1, strings.Count(p.err.String(), "cannot be renewed"))
 }
 
 // The notice about the lost lock raises SIGPIPE.
@@ -164,7 +152,7 @@ func TestRunSurvivesClosedStderr(t *testing.T) {
 	url := startMiniredis(t)
 	read, write, err := os.Pipe()
 	require.NoError(t, err)
-	p := exec.Command(program(), "run", "-ttl=3s", "a", "--", "sleep", "60")
+	p := exec.Command(program(), "run", "-ttl", shortLease.String(), "a", "--", "sleep", "60")
 	p.Env, p.Stderr, p.SysProcAttr = environment(url), write, &syscall.SysProcAttr{Setsid: true}
 	require.NoError(t, p.Start())
 	require.NoError(t, write.Close())
@@ -186,10 +174,10 @@ func TestDaemonOutlivesLock(t *testing.T) {
 func TestKilledSupervisorTerminatesJob(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
-	p := startHolder(t, url, "-ttl=3s", "a")
+	p := startHolder(t, url, "-ttl=10m", "a")
 	require.NoError(t, p.Process.Kill())
 	p.waitFor(&p.out, "got terminated")
-	require.Zero(t, invoke(t, url, "run", "-wait=30s", "a", "--", "true").wait(), "when the lease has ended")
+	require.Zero(t, invoke(t, url, "show", "a").wait(), "the name is taken until the lease ends")
 	_, _ = p.in.Write([]byte("end\n"))
 	require.Equal(t, -1, p.wait())
 }

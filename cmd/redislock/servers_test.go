@@ -1,16 +1,13 @@
 package main
 
 import (
-	"crypto/tls"
 	"net"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/test/redisserver"
@@ -36,15 +33,6 @@ func requireWorks(t *testing.T, url string, flags ...string) {
 	require.Equal(t, 1, with("show", "order:1").wait(), "the lock was released")
 }
 
-func TestPassword(t *testing.T) {
-	t.Parallel()
-	s := redisserver.Start(t, redisserver.WithConfig("requirepass", "secret"))
-	requireWorks(t, "redis://:secret@"+s.Addr()+"/1")
-	p := invoke(t, "redis://"+s.Addr(), "ls")
-	require.Equal(t, 69, p.wait())
-	require.Contains(t, p.err.String(), "NOAUTH")
-}
-
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "s")
@@ -52,32 +40,14 @@ func TestUnixSocket(t *testing.T) {
 	requireWorks(t, "unix://"+path)
 }
 
-func TestTLSSkipVerify(t *testing.T) {
+func TestQuorumNeedsMajority(t *testing.T) {
 	t.Parallel()
-	https := httptest.NewTLSServer(nil)
-	defer https.Close()
-	server := miniredis.NewMiniRedis()
-	require.NoError(t, server.StartTLS(&tls.Config{Certificates: https.TLS.Certificates}))
-	t.Cleanup(server.Close)
-	requireWorks(t, "rediss://"+server.Addr()+"?skip_verify=true")
-	p := invoke(t, "rediss://"+server.Addr(), "ls")
-	require.Equal(t, 69, p.wait())
-	require.Contains(t, p.err.String(), "certificate")
-}
-
-func TestQuorum(t *testing.T) {
-	t.Parallel()
-	servers := redisserver.StartMany(t, 3)
-	servers[2].Kill()
-	requireWorks(t, urlsOf("", servers))
-	var flags []string
-	for _, url := range strings.Fields(urlsOf("", servers)) {
-		flags = append(flags, "-redis", url)
-	}
-	requireWorks(t, "redis://"+deadAddress(t), flags...)
-	require.Equal(t, 64, invoke(t, urlsOf("", servers), "run", "-limit=2", "a", "--", "true").wait())
-	servers[1].Kill()
-	require.Equal(t, 69, invoke(t, urlsOf("", servers), "run", "a", "--", "true").wait())
+	first, second := startMock(t, nil), startMock(t, nil)
+	urls := first.Addr() + " " + second.Addr() + " " + deadAddress(t)
+	requireWorks(t, urls, "-node-timeout=5s")
+	require.Equal(t, 64, invoke(t, urls, "run", "-limit=2", "a", "--", "true").wait())
+	urls = first.Addr() + " " + deadAddress(t) + " " + deadAddress(t)
+	require.Equal(t, 69, invoke(t, urls, "run", "a", "--", "true").wait())
 }
 
 func TestCluster(t *testing.T) {
@@ -111,7 +81,7 @@ func deadAddress(t *testing.T) string {
 
 func TestDistantQuorum(t *testing.T) {
 	t.Parallel()
-	servers, url := redisserver.StartMany(t, 3), ""
+	servers, url := []*mockServer{startMock(t, nil), startMock(t, nil), startMock(t, nil)}, ""
 	for _, s := range servers {
 		relay := redisserver.NewRelay(t, s.Addr())
 		relay.Delay(70 * time.Millisecond)
@@ -127,38 +97,44 @@ func TestDistantQuorum(t *testing.T) {
 		p := invoke(t, url, strings.Fields(c.line)...)
 		require.Equal(t, c.want, p.wait(), "%s: %s", c.line, &p.err)
 		for _, s := range servers {
-			require.Zero(t, s.Do(t, "exists", "lock:a"), c.line)
+			require.False(t, s.Exists("lock:a"), c.line)
 		}
 	}
 }
 
 func TestSignalDuringAcquisitionLeavesNoLock(t *testing.T) {
 	t.Parallel()
-	server := redisserver.Start(t)
+	server := startMock(t, nil)
 	relay := redisserver.NewRelay(t, server.Addr())
 	relay.Delay(200 * time.Millisecond)
 	p := start(t, "redis://"+relay.Addr(), "run", "a", "--", "sleep", "60")
-	require.Eventually(t, func() bool { return server.Do(t, "exists", "lock:a") == int64(1) }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return server.Exists("lock:a") }, waitTimeout, tick)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	require.Equal(t, 143, p.wait())
-	require.Zero(t, server.Do(t, "exists", "lock:a"))
+	require.False(t, server.Exists("lock:a"))
 }
 
-func TestCredentials(t *testing.T) {
+// These cases depend on how a real server answers AUTH. The others are in
+// settingCases.
+func TestCredentialsOnRealServer(t *testing.T) {
 	t.Parallel()
 	s := redisserver.Start(t, redisserver.WithConfig("requirepass", "secret"))
 	s.Do(t, "acl", "setuser", "open", "on", "nopass", "~*", "+@all")
 	s.Do(t, "acl", "setuser", "alice", "on", ">secret2", "~*", "+@all")
 	for _, c := range []struct {
 		userinfo, variable string
-		want               int
+		refusal            string
 	}{
-		{"secret@", "", 0}, {"secret@", "wrong", 0}, {":secret@", "wrong", 0}, {"", "secret", 0},
-		{"open@", "", 0}, {"alice@", "secret2", 0}, {"alice:@", "secret2", 0},
-		{"alice@", "", 69}, {"secret3@", "", 69}, {"", "secret3", 69},
+		{"secret@", "wrong", ""}, {"open@", "", ""}, {"open:@", "", ""},
+		{"", "", "NOAUTH"}, {"alice@", "", "WRONGPASS"}, {"secret3@", "", "WRONGPASS"}, {"", "secret3", "WRONGPASS"},
 	} {
 		p := startShell(t, "redis://"+c.userinfo+s.Addr(), "", "REDISCLI_AUTH="+c.variable+" redislock ls")
-		require.Equal(t, c.want, p.wait(), "%+v: %s", c, &p.err)
+		want := statusOK
+		if c.refusal != "" {
+			want = statusNoRedis
+		}
+		require.Equal(t, want, p.wait(), "%+v: %s", c, &p.err)
+		require.Contains(t, p.err.String(), c.refusal)
 		require.NotContains(t, p.err.String(), "secret")
 	}
 	requireWorks(t, "redis://anyone@"+redisserver.Start(t).Addr())

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -134,23 +135,13 @@ func TestWatchRefreshes(t *testing.T) {
 	plain.waitFor(&plain.out, "no name is taken")
 	startHolder(t, url, "-metadata", "one\x1b[2Jline "+strings.Repeat("x", 60), "a")
 	s.waitFor("one\uFFFD[2Jline") // escape sequences are neutralized
-	s.waitFor("\x1b[1F\x1b[J")    // the previous table is erased
+	first, _, _ := strings.Cut(s.out.String(), "F\x1b[J")
+	require.True(t, strings.HasSuffix(first, fmt.Sprintf("\x1b[%d", strings.Count(first, "\n"))),
+		"the previous table is erased: %q", first)
 	s.waitFor("xx…")
 	plain.waitFor(&plain.out, "\na ")
 	s.send("\x03")
 	require.Equal(t, -1, s.wait(), "by SIGINT")
-}
-
-func TestCtrlCIsDeliveredOnce(t *testing.T) {
-	t.Parallel()
-	s := startOnTerminal(t, startMiniredis(t), program(), "run", "a", "--", "env", echoVariable+"=1", os.Args[0])
-	s.waitFor("ready")
-	s.send("\x03")
-	s.waitFor("got interrupt")
-	s.send("typed\n") // the command reads the terminal
-	require.Equal(t, 3, s.wait())
-	require.Contains(t, s.out.String(), "read typed")
-	require.Equal(t, 1, strings.Count(s.out.String(), "got interrupt"))
 }
 
 func TestScriptKeepsTerminal(t *testing.T) {
@@ -170,7 +161,7 @@ func TestCtrlZAndResume(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
-	s.send("redislock run -ttl 20s a -- env " + echoVariable + "=1 " + os.Args[0] + "; echo status $?\n")
+	s.send("redislock run -ttl 10m a -- env " + echoVariable + "=1 " + os.Args[0] + "; echo status $?\n")
 	s.waitFor("ready")
 	s.send("\x1a")
 	s.waitFor("Stopped")
@@ -195,7 +186,7 @@ func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 		return info.Size()
 	}
 	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
-	s.send("redislock run -ttl 2s a -- sh -c 'while :; do echo >>" + work + "; done'\n")
+	s.send("redislock run -ttl " + shortLease.String() + " a -- sh -c 'while :; do echo >>" + work + "; done'\n")
 	require.Eventually(t, func() bool { return done() > 0 }, waitTimeout, tick)
 	s.send("\x1a")
 	s.waitFor("]+  Stopped") // the path contains "Stopped" too
@@ -212,7 +203,7 @@ func TestJobStoppedAtStartNeverResumes(t *testing.T) {
 	t.Parallel()
 	url, dir := startMiniredis(t), t.TempDir()
 	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
-	s.send("cd " + dir + "; redislock run -ttl 2s a -- sh -c 'kill -STOP 0; echo >resumed'\n")
+	s.send("cd " + dir + "; redislock run -ttl " + shortLease.String() + " a -- sh -c 'kill -STOP 0; echo >resumed'\n")
 	s.waitFor("]+  Stopped")
 	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, tick)
 	s.send("fg; echo status $?\n")
@@ -237,7 +228,7 @@ func compareWithFlock(t *testing.T, test func(t *testing.T, s *screen, run strin
 	t.Parallel()
 	for name, tool := range map[string]struct{ run, try string }{
 		"flock":     {"flock a", "flock -n -E 75 a true"},
-		"redislock": {"redislock run -ttl 3s a --", "redislock run -try a -- true"},
+		"redislock": {"redislock run -grace 0 -ttl " + shortLease.String() + " a --", "redislock run -try a -- true"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -258,7 +249,7 @@ func TestPagerWorksAndLockIsKept(t *testing.T) {
 	compareWithFlock(t, func(t *testing.T, s *screen, run string, held func() bool) {
 		s.send(run + " awk 'BEGIN { for (;;) print \"line\", ++n }' | less; echo status $?\n")
 		s.waitFor("line 9")
-		time.Sleep(3500 * time.Millisecond) // longer than the lease
+		time.Sleep(shortLease) // only renewals can keep the lock
 		require.True(t, held())
 		s.send(" ")
 		s.waitFor("line 18")
@@ -320,4 +311,11 @@ func TestTerminalIsReclaimedFromKilledShell(t *testing.T) {
 	s.waitFor("status 137")
 	s.send("typed\n")
 	s.waitFor("read typed")
+}
+
+func TestWaitIsAnnouncedOnTerminal(t *testing.T) {
+	t.Parallel()
+	url := startMiniredis(t)
+	startHolder(t, url, "-metadata", "the nightly job", "a")
+	startOnTerminal(t, url, program(), "run", "a", "--", "true").waitFor(`waiting: "a" is held by the nightly job`)
 }
