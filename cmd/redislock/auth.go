@@ -13,14 +13,14 @@ const anyPassword = "nopass"
 
 // resolveCredentials completes the addresses that have no password.
 func (s *servers) resolveCredentials(ctx context.Context) {
-	fallback := cmp.Or(s.password, anyPassword)
+	fallback := cmp.Or(s.envPassword, anyPassword)
 	ambiguous := make(map[string][]address)
 	for _, a := range s.addresses {
 		user := a.url.User.Username()
 		switch password, hasColon := a.url.User.Password(); {
 		case user != "" && !hasColon:
 			ambiguous[user] = append(ambiguous[user], a)
-		case password == "" && (user != "" || s.password != ""):
+		case password == "" && (user != "" || s.envPassword != ""):
 			a.url.User = url.UserPassword(user, fallback)
 		}
 	}

@@ -15,8 +15,8 @@ func TestCheck(t *testing.T) {
 		t.Helper()
 		for flag, want := range map[string]string{"-json=false": text, "-json": json} {
 			p := invoke(t, server.Addr(), "check", flag)
-			require.Equal(t, status, p.wait(), "%s%s", &p.out, &p.err)
-			require.Contains(t, p.out.String()+p.err.String(), want)
+			require.Equal(t, status, p.wait(), "%s%s", &p.stdout, &p.stderr)
+			require.Contains(t, p.stdout.String()+p.stderr.String(), want)
 		}
 	}
 	expect(0, "no risks", "[]")
@@ -34,7 +34,7 @@ func TestCheckMasksPasswordInPrefix(t *testing.T) {
 	for _, rule := range []string{"-subscribe", "-@scripting"} {
 		server.Do(t, "acl", "setuser", "default", rule)
 		p := invoke(t, server.Addr(), "-prefix", "redis://:secret@"+server.Addr(), "check")
-		printed := p.out.String() + p.err.String()
+		printed := p.stdout.String() + p.stderr.String()
 		require.NotContains(t, printed, "secret", rule)
 		require.Contains(t, printed, "redis://xxxxx@", rule)
 	}

@@ -10,15 +10,15 @@ import (
 
 // A subcommand holds what dispatch, help and completion need to know.
 type subcommand struct {
-	name    string
-	args    string // as in a synopsis
-	short   string // one line
-	long    string // paragraphs; indented lines are printed verbatim
-	flags   []func(*options, *flag.FlagSet)
-	names   bool // the arguments are lock names
-	minArgs int
-	maxArgs int // -1 for no limit
-	run     func(o *options, args arguments) error
+	name        string
+	args        string // as in a synopsis
+	summary     string // one line
+	description string // paragraphs; indented lines are printed verbatim
+	flags       []func(*options, *flag.FlagSet)
+	takesNames  bool // the arguments are lock names
+	minArgs     int
+	maxArgs     int // -1 for no limit
+	run         func(o *options, args arguments) error
 }
 
 // subcommands returns all subcommands. A variable would form an initialization
@@ -27,40 +27,40 @@ func subcommands() []subcommand {
 	type flags = []func(*options, *flag.FlagSet)
 	return []subcommand{
 		{
-			name: "run", args: "NAME... -- COMMAND [ARG]...", short: "run a command while holding locks", long: aboutRun,
-			flags: flags{(*options).runFlags}, names: true, maxArgs: -1, run: run,
+			name: "run", args: "NAME... -- COMMAND [ARG]...", summary: "run a command while holding locks", description: aboutRun,
+			flags: flags{(*options).runFlags}, takesNames: true, maxArgs: -1, run: run,
 		},
 		{
-			name: "ls", args: "[PATTERN]", short: "list the names that are taken", long: aboutList,
+			name: "ls", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,
 			flags: flags{(*options).jsonFlag}, maxArgs: 1, run: list,
 		},
 		{
-			name: "show", args: "NAME", short: "show the holder and the waiters of a lock", long: aboutShow,
-			flags: flags{(*options).jsonFlag}, names: true, minArgs: 1, maxArgs: 1, run: show,
+			name: "show", args: "NAME", summary: "show the holder and the waiters of a lock", description: aboutShow,
+			flags: flags{(*options).jsonFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: show,
 		},
 		{
-			name: "watch", args: "[PATTERN]", short: "list the names that are taken, continuously",
-			long: aboutWatch, maxArgs: 1, run: watch,
+			name: "watch", args: "[PATTERN]", summary: "list the names that are taken, continuously",
+			description: aboutWatch, maxArgs: 1, run: watch,
 		},
 		{
-			name: "revoke", args: "NAME", short: "take a lock from its holder, preserving mutual exclusion", long: aboutRevoke,
-			names: true, minArgs: 1, maxArgs: 1, run: revoke,
+			name: "revoke", args: "NAME", summary: "take a lock from its holder, preserving mutual exclusion", description: aboutRevoke,
+			takesNames: true, minArgs: 1, maxArgs: 1, run: revoke,
 		},
 		{
-			name: "break", args: "NAME", short: "free a lock whose holder is dead or stuck", long: aboutBreak,
-			flags: flags{(*options).yesFlag}, names: true, minArgs: 1, maxArgs: 1, run: breakLock,
+			name: "break", args: "NAME", summary: "free a lock whose holder is dead or stuck", description: aboutBreak,
+			flags: flags{(*options).yesFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: breakLock,
 		},
 		{
-			name: "check", short: "test that locks work, and report risky settings", long: aboutCheck,
+			name: "check", summary: "test that locks work, and report risky settings", description: aboutCheck,
 			flags: flags{(*options).jsonFlag}, run: check,
 		},
 		{
-			name: "help", args: "[SUBCOMMAND]", short: "print help", flags: flags{(*options).manFlag},
+			name: "help", args: "[SUBCOMMAND]", summary: "print help", flags: flags{(*options).manFlag},
 			maxArgs: 1, run: help,
 		},
-		{name: "version", short: "print the version", run: version},
+		{name: "version", summary: "print the version", run: version},
 		{
-			name: "completion", args: "bash|zsh|fish", short: "print a completion script for a shell", long: aboutCompletion,
+			name: "completion", args: "bash|zsh|fish", summary: "print a completion script for a shell", description: aboutCompletion,
 			minArgs: 1, maxArgs: 1, run: completion,
 		},
 	}
@@ -115,7 +115,7 @@ func execute(line []string) error {
 	case err != nil:
 		return usageErrorf("%s; see redislock help", redactFlagError(err))
 	case global.NArg() == 0:
-		return usageErrorf("a subcommand is missing: %s; see redislock help", nameList())
+		return usageErrorf("a subcommand is missing: %s; see redislock help", subcommandList())
 	}
 	name, rest := global.Arg(0), global.Args()[1:]
 	switch {
@@ -126,7 +126,7 @@ func execute(line []string) error {
 	}
 	c, ok := findSubcommand(name)
 	if !ok {
-		return usageErrorf("there is no subcommand %q, only %s", redact(name), nameList())
+		return usageErrorf("there is no subcommand %q, only %s", redact(name), subcommandList())
 	}
 	return c.execute(o, rest)
 }
@@ -150,7 +150,7 @@ func (c *subcommand) execute(o *options, line []string) error {
 	return c.run(o, args)
 }
 
-func nameList() string {
+func subcommandList() string {
 	var names []string
 	for _, c := range subcommands() {
 		names = append(names, c.name)

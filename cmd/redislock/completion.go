@@ -114,10 +114,10 @@ func nextWords(before []string, wantsFlag bool) []string {
 	case wantsFlag:
 		return flagNames(set)
 	case c.name == "", c.name == "help":
-		return strings.Split(nameList(), ", ")
+		return strings.Split(subcommandList(), ", ")
 	case c.name == "completion":
 		return shells()
-	case c.names:
+	case c.takesNames:
 		return o.takenNames()
 	}
 	return nil

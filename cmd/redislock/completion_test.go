@@ -29,7 +29,7 @@ func TestCompletion(t *testing.T) {
 		"redislock frob ":                  "",
 	} {
 		p := invoke(t, url, completeWords, line)
-		require.Equal(t, strings.Fields(want), strings.Fields(p.out.String()), line)
+		require.Equal(t, strings.Fields(want), strings.Fields(p.stdout.String()), line)
 	}
 }
 
@@ -76,5 +76,5 @@ func TestCompletionOmitsUnsafeNames(t *testing.T) {
 	for _, name := range []string{"a\nb", "\x1b[2J", "-yes", "~root", "safe"} {
 		require.NoError(t, server.Set("lock:"+name, "token"))
 	}
-	require.Equal(t, "safe\n", invoke(t, "redis://"+server.Addr(), completeWords, "redislock break ").out.String())
+	require.Equal(t, "safe\n", invoke(t, "redis://"+server.Addr(), completeWords, "redislock break ").stdout.String())
 }

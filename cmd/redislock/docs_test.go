@@ -94,26 +94,26 @@ func TestDocsUnitFile(t *testing.T) {
 	worker := writeScript(t, t.TempDir(), "worker", "#!/bin/sh\necho ready; read line")
 	args := strings.Fields(strings.Replace(setting("ExecStart"), "/srv/worker", worker, 1))[1:]
 	active := start(t, url, args...)
-	active.waitFor(&active.out, "ready")
+	active.waitFor(&active.stdout, "ready")
 	standby := start(t, url, args...)
 	waitForQueue(t, url, "worker")
 
 	signalAll(family(t, active.Process.Pid), syscall.SIGTERM)
-	standby.waitFor(&standby.out, "ready")
+	standby.waitFor(&standby.stdout, "ready")
 	require.Equal(t, setting("SuccessExitStatus"), strconv.Itoa(active.wait()))
 }
 
 func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
 	t.Parallel()
-	all, manual := invoke(t, "", "help").out.String(), invoke(t, "", "help", "-man").out.String()
+	all, manual := invoke(t, "", "help").stdout.String(), invoke(t, "", "help", "-man").stdout.String()
 	for _, c := range subcommands() {
 		require.Contains(t, all, "\n  "+c.name+" ")
 		require.Contains(t, manual, "\n.SS redislock "+c.name)
 		own := invoke(t, "", c.name, "-h")
 		require.Zero(t, own.wait())
-		require.Equal(t, own.out.String(), invoke(t, "", "help", c.name).out.String())
+		require.Equal(t, own.stdout.String(), invoke(t, "", "help", c.name).stdout.String())
 		for _, name := range flagNames(c.ownFlags()) {
-			require.Contains(t, own.out.String(), "\n  "+name)
+			require.Contains(t, own.stdout.String(), "\n  "+name)
 			require.Contains(t, manual, "\n.B "+roffLine(name))
 		}
 	}
@@ -125,5 +125,5 @@ func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
 	for line := range strings.Lines(all) {
 		require.LessOrEqual(t, len(line), 100, line)
 	}
-	require.Contains(t, invoke(t, "", "version").out.String(), "redislock ")
+	require.Contains(t, invoke(t, "", "version").stdout.String(), "redislock ")
 }

@@ -11,20 +11,20 @@ import (
 
 // A duration is a flag.Value with a lower bound.
 type duration struct {
-	d   time.Duration
-	min time.Duration
-	set bool
+	value time.Duration
+	min   time.Duration
+	given bool // on the command line
 }
 
-func (d *duration) String() string { return formatDuration(d.d) }
+func (d *duration) String() string { return formatDuration(d.value) }
 
 func (d *duration) Set(text string) (err error) {
-	d.set = true
-	if d.d, err = parseDuration(text); err != nil {
+	d.given = true
+	if d.value, err = parseDuration(text); err != nil {
 		return errors.New("a duration has a number and a unit, as in 500ms, 30s, 10m or 1h30m; " +
 			"1d is a day, and a bare number is seconds")
 	}
-	if d.d < d.min {
+	if d.value < d.min {
 		return fmt.Errorf("the least is %s", formatDuration(d.min))
 	}
 	return nil

@@ -31,7 +31,7 @@ func waitForFile(t *testing.T, dir, name string) (text string) {
 		data, _ := os.ReadFile(filepath.Join(dir, name))
 		text = string(data)
 		return text != ""
-	}, waitTimeout, tick)
+	}, waitTimeout, pollInterval)
 	return text
 }
 
@@ -84,7 +84,7 @@ func TestJobEndsBeforeNextHolderStarts(t *testing.T) {
 				next := startShell(t, h.url, dir, "exec redislock run a -- sh -c '"+idleCheck+"'")
 				waitForQueue(t, h.url, "a")
 				fault(t, h)
-				require.Zero(t, next.wait(), "%s", &next.err)
+				require.Zero(t, next.wait(), "%s", &next.stderr)
 			})
 		}
 	}
@@ -95,11 +95,11 @@ func TestOutageWarnsOnceAndEndsJob(t *testing.T) {
 	server := startMock(t, nil)
 	p := startHolder(t, server.Addr(), "-ttl", shortLease.String(), "a")
 	server.frozen.Store(true)
-	p.waitFor(&p.out, "got terminated")
+	p.waitFor(&p.stdout, "got terminated")
 	require.Less(t, server.TTL("lock:a"), shortLease/2, "the job works for as long as it safely can")
-	p.waitFor(&p.err, "is killed")
+	p.waitFor(&p.stderr, "is killed")
 	require.Equal(t, 74, p.wait())
-	require.Equal(t, 1, strings.Count(p.err.String(), `the lock "a" cannot be renewed, and is lost in`), "%s", &p.err)
+	require.Equal(t, 1, strings.Count(p.stderr.String(), `the lock "a" cannot be renewed, and is lost in`), "%s", &p.stderr)
 }
 
 // The job fills the pipe, so the warning about the failed renewal blocks.
@@ -129,6 +129,6 @@ func TestContainerInitReapsOrphans(t *testing.T) {
 for i in $(seq 50); do (true & echo $! >>pids); done
 for pid in $(cat pids); do while [ -e /proc/$pid ]; do sleep 0.05; done; done`)
 	p := startShell(t, startMiniredis(t), dir, "exec "+container+`sh -c 'sleep 1 & echo $! >pids; exec redislock run a -- ./job'`)
-	require.Zero(t, p.wait(), "%s", &p.err)
+	require.Zero(t, p.wait(), "%s", &p.stderr)
 	require.Len(t, strings.Fields(waitForFile(t, dir, "pids")), 51)
 }

@@ -60,7 +60,7 @@ func (o *options) checkFlockNames(args arguments) error {
 		return nil
 	}
 	spelling := ""
-	if o.try && o.wait.set {
+	if o.try && o.wait.given {
 		spelling = "-n with -w"
 	}
 	for _, given := range args.flags {

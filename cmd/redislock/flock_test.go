@@ -19,7 +19,7 @@ func TestFlockFlags(t *testing.T) {
 			}
 			url, dir := startMiniredis(t), t.TempDir()
 			holder := startShell(t, url, dir, tool+" -s a -c 'echo ready; read line'")
-			holder.waitFor(&holder.out, "ready")
+			holder.waitFor(&holder.stdout, "ready")
 			for flags, want := range map[string]int{
 				"-x free -c":                            7,
 				"-e free --command":                     7,
@@ -43,9 +43,9 @@ func TestFlockFlags(t *testing.T) {
 				"-nw600 -E 9 a -c":                      9,
 			} {
 				p := startShell(t, url, dir, "exec "+tool+" "+flags+" 'true && exit 7'")
-				require.Equal(t, want, p.wait(), "%s: %s", flags, &p.err)
+				require.Equal(t, want, p.wait(), "%s: %s", flags, &p.stderr)
 				if want == 0 {
-					require.Empty(t, p.out.String()+p.err.String(), flags)
+					require.Empty(t, p.stdout.String()+p.stderr.String(), flags)
 				}
 			}
 		})
@@ -77,14 +77,14 @@ func TestCommandAmongNames(t *testing.T) {
 		"--conflict-exit-code 0 a env": refusal,
 	} {
 		p := invoke(t, url, strings.Fields("run "+line+" -- echo ran")...)
-		require.Contains(t, p.err.String(), want, line)
-		require.Equal(t, want == "", p.err.String() == "", "%s: %s", line, &p.err)
+		require.Contains(t, p.stderr.String(), want, line)
+		require.Equal(t, want == "", p.stderr.String() == "", "%s: %s", line, &p.stderr)
 		if want == refusal {
 			require.Equal(t, statusUsage, p.wait(), line)
-			require.Empty(t, p.out.String(), line)
+			require.Empty(t, p.stdout.String(), line)
 		} else {
 			require.Zero(t, p.wait(), line)
-			require.Equal(t, "ran\n", p.out.String(), line)
+			require.Equal(t, "ran\n", p.stdout.String(), line)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func FuzzTable(f *testing.F) {
 		var page strings.Builder
 		require.NoError(t, printDetails(&page, info, time.Now()))
 		lines = append(lines, strings.Split(page.String(), "\n")...)
-		for _, line := range append(lines, summary(info)) {
+		for _, line := range append(lines, describeLock(info)) {
 			for _, r := range line {
 				require.True(t, unicode.IsPrint(r), "%q", line)
 			}

@@ -64,7 +64,7 @@ func TestSignaledStarterRunsNoCommand(t *testing.T) {
 		require.NoError(t, syscall.Kill(starter, s))
 		holder.wait()
 		require.Equal(t, 128+int(s), p.wait())
-		require.Empty(t, p.out.String()+p.err.String())
+		require.Empty(t, p.stdout.String()+p.stderr.String())
 	}
 }
 
@@ -78,7 +78,7 @@ func TestStoppedStarterEndsWithLease(t *testing.T) {
 	require.Eventually(t, func() bool {
 		invoke(t, url, "break", "-yes", "a") // the waiter may not have the lock yet
 		return syscall.Kill(starter, 0) != nil
-	}, waitTimeout, tick)
+	}, waitTimeout, pollInterval)
 	require.Equal(t, 74, p.wait())
 }
 
@@ -92,5 +92,5 @@ func TestCommandDiesWithGuard(t *testing.T) {
 	require.NoError(t, p.Process.Signal(syscall.SIGSTOP)) // or it would kill the job
 	require.True(t, running())
 	require.NoError(t, syscall.Kill(guard, syscall.SIGKILL))
-	require.Eventually(t, func() bool { return !running() }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return !running() }, waitTimeout, pollInterval)
 }

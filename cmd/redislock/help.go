@@ -104,7 +104,7 @@ func help(o *options, args arguments) error {
 	}
 	c, ok := findSubcommand(all[0])
 	if !ok {
-		return usageErrorf("there is no subcommand %q, only %s", redact(all[0]), nameList())
+		return usageErrorf("there is no subcommand %q, only %s", redact(all[0]), subcommandList())
 	}
 	return c.help(os.Stdout)
 }
@@ -113,7 +113,7 @@ func overview(w io.Writer) error {
 	fmt.Fprintf(w, "%s\n\nUsage: redislock [FLAG]... SUBCOMMAND\n\n", about)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, c := range subcommands() {
-		fmt.Fprintf(t, "  %s\t%s\n", c.name, c.short)
+		fmt.Fprintf(t, "  %s\t%s\n", c.name, c.summary)
 	}
 	_ = t.Flush()
 	fmt.Fprint(w, "\nGlobal flags, before or after the subcommand:\n\n")
@@ -123,9 +123,9 @@ func overview(w io.Writer) error {
 }
 
 func (c *subcommand) help(w io.Writer) error {
-	fmt.Fprintf(w, "Usage: %s\n\n%s.\n", c.synopsis(), sentenceCase(c.short))
-	if c.long != "" {
-		fmt.Fprintf(w, "\n%s\n", c.long)
+	fmt.Fprintf(w, "Usage: %s\n\n%s.\n", c.synopsis(), sentenceCase(c.summary))
+	if c.description != "" {
+		fmt.Fprintf(w, "\n%s\n", c.description)
 	}
 	if own := c.ownFlags(); hasFlags(own) {
 		fmt.Fprint(w, "\nFlags:\n\n")
@@ -162,9 +162,9 @@ func manual(w io.Writer) error {
 	manualFlags(w, globalFlags())
 	fmt.Fprint(w, ".SH SUBCOMMANDS\n")
 	for _, c := range subcommands() {
-		fmt.Fprintf(w, ".SS %s\n%s.\n", roffLine(c.synopsis()), roffLine(sentenceCase(c.short)))
-		if c.long != "" {
-			fmt.Fprint(w, ".PP\n", roff(c.long))
+		fmt.Fprintf(w, ".SS %s\n%s.\n", roffLine(c.synopsis()), roffLine(sentenceCase(c.summary)))
+		if c.description != "" {
+			fmt.Fprint(w, ".PP\n", roff(c.description))
 		}
 		manualFlags(w, c.ownFlags())
 	}

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	waitTimeout = 30 * time.Second // generous, for busy machines
-	tick        = 10 * time.Millisecond
+	waitTimeout  = 30 * time.Second // generous, for busy machines
+	pollInterval = 10 * time.Millisecond
 
 	// shortLease is for tests that wait for a renewal or an expiry. Its holder
 	// survives a stall of about two seconds. Other tests use a long lease.
@@ -126,9 +126,9 @@ func echoSignals() int {
 type process struct {
 	*exec.Cmd
 	t      *testing.T
-	out    output
-	err    output
-	in     io.WriteCloser
+	stdout output
+	stderr output
+	stdin  io.WriteCloser
 	waited sync.Once
 	status int
 }
@@ -176,10 +176,10 @@ func startCommand(t *testing.T, url string, cmd *exec.Cmd) *process {
 	p := &process{Cmd: cmd, t: t}
 	p.Env = environment(url)
 	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	p.Stdout, p.Stderr = &p.out, &p.err
+	p.Stdout, p.Stderr = &p.stdout, &p.stderr
 	p.WaitDelay = waitTimeout // a daemon may keep the output open
 	var err error
-	p.in, err = p.StdinPipe()
+	p.stdin, err = p.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, p.Start())
 	t.Cleanup(func() {
@@ -193,20 +193,20 @@ func startCommand(t *testing.T, url string, cmd *exec.Cmd) *process {
 func startHolder(t *testing.T, url string, args ...string) *process {
 	t.Helper()
 	p := start(t, url, append(append([]string{"run"}, args...), "--", "env", echoVariable+"=1", os.Args[0])...)
-	p.waitFor(&p.out, "ready")
+	p.waitFor(&p.stdout, "ready")
 	return p
 }
 
 func (p *process) waitFor(o *output, text string) {
 	p.t.Helper()
-	require.Eventually(p.t, func() bool { return strings.Contains(o.String(), text) }, waitTimeout, tick,
-		"no %q from %v: %s%s", text, p.Args, &p.out, &p.err)
+	require.Eventually(p.t, func() bool { return strings.Contains(o.String(), text) }, waitTimeout, pollInterval,
+		"no %q from %v: %s%s", text, p.Args, &p.stdout, &p.stderr)
 }
 
 // wait closes standard input and returns the exit status, or -1 after a signal.
 func (p *process) wait() int {
 	p.waited.Do(func() {
-		_ = p.in.Close()
+		_ = p.stdin.Close()
 		defer time.AfterFunc(waitTimeout, func() { _ = p.Process.Kill() }).Stop()
 		err := p.Wait()
 		var exit *exec.ExitError

@@ -25,8 +25,8 @@ func digest(text string) string {
 	return fmt.Sprintf("%x", sum[:6])
 }
 
-// digest identifies the servers and their databases.
-func (s *servers) digest() string {
+// identity returns a digest of the servers and their databases.
+func (s *servers) identity() string {
 	var all []string
 	for _, a := range s.addresses {
 		all = append(all, a.String()+"/"+cmp.Or(a.database(), "0"))
@@ -35,14 +35,14 @@ func (s *servers) digest() string {
 	return digest(s.sentinel + " " + strings.Join(all, " "))
 }
 
-// heldList returns the value of heldVariable for the command.
-func (r *runner) heldList(locks *redislock.Locks) string {
+// heldVariableValue returns the value of heldVariable for the command.
+func (r *runner) heldVariableValue(locks *redislock.Locks) string {
 	entries := strings.Fields(os.Getenv(heldVariable))
 	for _, name := range r.names {
 		lock := locks.Lock(name)
 		owner := digest(lock.Token())
 		if r.shared {
-			owner = r.servers.digest() + ":" + strconv.Itoa(os.Getpid())
+			owner = r.servers.identity() + ":" + strconv.Itoa(os.Getpid())
 		}
 		entries = append(entries, digest(lock.Key())+":"+owner)
 	}
@@ -69,7 +69,7 @@ func (r *runner) checkNesting(ctx context.Context) error {
 			}
 			err = fmt.Errorf(
 				"%q is held by an enclosing redislock run, so waiting for it would deadlock: locks are not reentrant", name)
-			if r.try || r.wait.set && r.wait.d == 0 {
+			if r.try || r.wait.given && r.wait.value == 0 {
 				return r.takenError(err) // without waiting there is no deadlock
 			}
 			return withStatus(statusUsage, err)
@@ -85,5 +85,5 @@ func (r *runner) stillHolds(owner string, info redislock.Info) bool {
 	}
 	servers, process, _ := strings.Cut(owner, ":")
 	pid, _ := strconv.Atoi(process)
-	return servers == r.servers.digest() && pid > 0 && !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
+	return servers == r.servers.identity() && pid > 0 && !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
 }

@@ -52,8 +52,8 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 }
 
 func (o *options) runFlags(flags *flag.FlagSet) {
-	o.ttl = duration{d: defaultTTL, min: redislock.MinTTL}
-	o.grace = duration{d: defaultGrace}
+	o.ttl = duration{value: defaultTTL, min: redislock.MinTTL}
+	o.grace = duration{value: defaultGrace}
 	o.takenStatus = statusTaken
 	flags.Var(&o.ttl, "ttl", "lease `DURATION`: how long the names stay taken if this machine dies.\n"+
 		"The lease is renewed each time a third of it has passed.")

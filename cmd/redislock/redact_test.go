@@ -54,7 +54,7 @@ func TestMisplacedURLDoesNotRevealPassword(t *testing.T) {
 				}
 				t.Run(c.line, func(t *testing.T) {
 					p := invoke(t, server.Addr(), args...)
-					printed := p.out.String() + p.err.String()
+					printed := p.stdout.String() + p.stderr.String()
 					require.Equal(t, c.status, p.wait(), printed)
 					require.Contains(t, printed, c.want)
 					require.NotContains(t, printed, "secret")

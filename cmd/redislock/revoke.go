@@ -28,11 +28,11 @@ func revoke(o *options, args arguments) error {
 	}
 	if previous.Shared {
 		fmt.Printf("%q is revoked. Each holder is told at its next renewal; the name is free once all have stopped, or when the last lease ends (%s).\n",
-			name, lease(previous))
+			name, formatLease(previous))
 		return nil
 	}
 	fmt.Printf("%q is revoked. %s is told at its next renewal; the name is free then, or when the lease ends (%s).\n",
-		name, holder(previous), lease(previous))
+		name, formatHolder(previous), formatLease(previous))
 	return nil
 }
 
@@ -52,7 +52,7 @@ func breakLock(o *options, args arguments) error {
 		return o.revokeError(name, err)
 	}
 	name, previous = maskPassword(name), maskInfo(previous)
-	fmt.Printf("%q is taken away from %s.\n", name, holder(previous))
+	fmt.Printf("%q is taken away from %s.\n", name, formatHolder(previous))
 	return nil
 }
 
@@ -73,7 +73,7 @@ func (o *options) confirm(locker *redislock.Locker, name string) error {
 	if err != nil {
 		return err
 	}
-	warnf("%s.\nIf it is alive, two are at work until its next renewal; revoke prevents that.", summary(before))
+	warnf("%s.\nIf it is alive, two are at work until its next renewal; revoke prevents that.", describeLock(before))
 	fmt.Fprint(os.Stderr, "Break it? [y/N] ")
 	answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
 	if !strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y") {
@@ -81,7 +81,7 @@ func (o *options) confirm(locker *redislock.Locker, name string) error {
 	}
 	now, err := o.inspect(locker, name)
 	if err == nil && (now.Fence != before.Fence || now.Token != before.Token) {
-		return withStatus(statusFree, fmt.Errorf("nothing was done, since the holder has changed: %s", summary(now)))
+		return withStatus(statusFree, fmt.Errorf("nothing was done, since the holder has changed: %s", describeLock(now)))
 	}
 	return err
 }

@@ -30,10 +30,10 @@ type runner struct {
 	supervisor *job.Supervisor
 	notices    notices
 
-	renewed chan struct{} // signaled after each renewal
-	failing atomic.Bool   // the last renewal failed
-	aborted bool          // the job was ended for lack of a lock, with a notice
-	ctrlC   bool          // the whole process group received SIGINT
+	renewed        chan struct{} // signaled after each renewal
+	renewalFailing atomic.Bool   // the last renewal failed
+	aborted        bool          // the job was ended for lack of a lock, with a notice
+	ctrlC          bool          // the whole process group received SIGINT
 }
 
 func run(o *options, args arguments) error {
@@ -66,9 +66,9 @@ func (o *options) commandLine(args arguments) ([]string, error) {
 	case !args.dashes && len(names) > 1:
 		// This includes -c: "run job grep -c word" must not execute "word".
 		return nil, missingDashes(args)
-	case o.try && o.wait.set && args.has("try"):
+	case o.try && o.wait.given && args.has("try"):
 		return nil, usageErrorf("run: -try and -wait exclude each other")
-	case o.shared && o.minHold.d > 0:
+	case o.shared && o.minHold.value > 0:
 		return nil, usageErrorf("run: -min-hold needs an exclusive lock, not -shared or -limit")
 	case o.shellLine != "" && args.dashes:
 		return nil, usageErrorf("run: -c and a command after -- exclude each other")
@@ -111,7 +111,7 @@ func defaultMetadata(command *exec.Cmd) string {
 func (r *runner) run() (err error) {
 	ctx, stopWaiting := r.interruptible()
 	defer stopWaiting()
-	r.locker, err = r.servers.connect(ctx, r.ttl.d, redislock.WithObserver(r.observe))
+	r.locker, err = r.servers.connect(ctx, r.ttl.value, redislock.WithObserver(r.observe))
 	if err == nil {
 		err = r.checkNesting(ctx)
 	}
@@ -121,7 +121,7 @@ func (r *runner) run() (err error) {
 
 	announce := time.AfterFunc(time.Second, r.announceWait)
 	var result error
-	err = r.locker.WithLocks(ctx, r.names, r.ttl.d, func(held context.Context, locks *redislock.Locks) error {
+	err = r.locker.WithLocks(ctx, r.names, r.ttl.value, func(held context.Context, locks *redislock.Locks) error {
 		announce.Stop()
 		stopWaiting()
 		if ctx.Err() == nil {
@@ -144,18 +144,18 @@ func (r *runner) run() (err error) {
 		return withStatus(statusLost,
 			fmt.Errorf("the lock ended before the command, which may have run together with another: %w", err))
 	case err != nil:
-		r.notices.addf("the lock was not released and ends with its lease, in %s at most: %v", r.ttl.d, err)
+		r.notices.addf("the lock was not released and ends with its lease, in %s at most: %v", r.ttl.value, err)
 	}
 	return result
 }
 
 func (r *runner) acquireOptions() []redislock.AcquireOption {
-	opts := []redislock.AcquireOption{redislock.WithMetadata(r.metadata), redislock.WithMinHold(r.minHold.d)}
+	opts := []redislock.AcquireOption{redislock.WithMetadata(r.metadata), redislock.WithMinHold(r.minHold.value)}
 	switch {
 	case r.try:
 		opts = append(opts, redislock.WithWait(0))
-	case r.wait.set:
-		opts = append(opts, redislock.WithWait(r.wait.d))
+	case r.wait.given:
+		opts = append(opts, redislock.WithWait(r.wait.value))
 	}
 	switch {
 	case r.limit > 0:
@@ -177,7 +177,7 @@ func (r *runner) interruptible() (_ context.Context, stop func()) {
 			select {
 			case s := <-r.supervisor.Signals():
 				if s.Terminates() {
-					cancel(signalExit(s.Number, s.Broadcast))
+					cancel(signalExit(s.Number, s.ToGroup))
 				}
 			case <-stopped:
 				return
@@ -193,7 +193,7 @@ func (r *runner) interruptible() (_ context.Context, stop func()) {
 // supervise runs the job and returns its result once it is over.
 func (r *runner) supervise(held context.Context, locks *redislock.Locks) error {
 	events := r.supervisor.Start(job.Spec{
-		Path: r.command.Path, Args: r.command.Args, Env: r.environment(locks), TTL: r.ttl.d, Grace: r.grace.d,
+		Path: r.command.Path, Args: r.command.Args, Env: r.environment(locks), TTL: r.ttl.value, Grace: r.grace.value,
 	}, r.leaseEnd(locks))
 	lost := held.Done()
 	for {
@@ -204,11 +204,11 @@ func (r *runner) supervise(held context.Context, locks *redislock.Locks) error {
 			}
 		case s := <-r.supervisor.Signals():
 			r.supervisor.Forward(s)
-			r.ctrlC = r.ctrlC || s == job.Signal{Number: unix.SIGINT, Broadcast: true}
+			r.ctrlC = r.ctrlC || s == job.Signal{Number: unix.SIGINT, ToGroup: true}
 		case <-lost:
 			lost = nil
 			r.supervisor.Terminate()
-			r.abortf("%v; the command is told to end", r.servers.withName(context.Cause(held)))
+			r.abortf("%v; the command is told to end", r.servers.withLockName(context.Cause(held)))
 		case e := <-events:
 			switch e.Kind {
 			case job.Expiring:
@@ -243,7 +243,7 @@ func (r *runner) exitStatus(e job.Event) error {
 		// Ctrl-C can end the command before our own copy of it is classified.
 		select {
 		case s := <-r.supervisor.Signals():
-			r.ctrlC = s.Broadcast
+			r.ctrlC = s.ToGroup
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
@@ -279,7 +279,7 @@ func (r *runner) environment(locks *redislock.Locks) []string {
 		"LOCK_NAME="+strings.Join(r.names, "\n"),
 		"LOCK_FENCE="+strings.Join(fences, "\n"),
 		"LOCK_TOKEN="+strings.Join(tokens, "\n"),
-		heldVariable+"="+r.heldList(locks),
+		heldVariable+"="+r.heldVariableValue(locks),
 	)
 	return r.command.Environ() // drops the values of an outer run
 }
@@ -288,7 +288,7 @@ func (r *runner) acquireError(err error) error {
 	if statusOf(err) != statusTaken {
 		return r.servers.explain(err)
 	}
-	if holder := r.blocker(); holder != "" {
+	if holder := r.describeBlocker(); holder != "" {
 		err = errors.New(holder)
 	}
 	return r.takenError(err)
@@ -308,18 +308,18 @@ func (r *runner) announceWait() {
 	if !isTerminal(os.Stderr) {
 		return
 	}
-	if holder := r.blocker(); holder != "" {
+	if holder := r.describeBlocker(); holder != "" {
 		r.notices.addf("waiting: %s", holder)
 	}
 }
 
-// blocker describes the first name that is taken, or returns "".
-func (r *runner) blocker() string {
+// describeBlocker describes the first name that is taken, or returns "".
+func (r *runner) describeBlocker() string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	for _, name := range r.names {
 		if info, err := r.locker.Inspect(ctx, name); err == nil && info.Held {
-			return summary(info)
+			return describeLock(info)
 		}
 	}
 	return ""
@@ -329,12 +329,12 @@ func (r *runner) blocker() string {
 func (r *runner) observe(_ context.Context, e redislock.Event) {
 	switch e.Kind {
 	case redislock.EventRenewalFailed:
-		if r.failing.CompareAndSwap(false, true) {
+		if r.renewalFailing.CompareAndSwap(false, true) {
 			r.notices.addf("the lock %q cannot be renewed, and is lost in %s unless Redis answers: %v",
 				e.Name, formatDuration(e.Left), e.Err)
 		}
 	case redislock.EventRenewed:
-		r.failing.Store(false)
+		r.renewalFailing.Store(false)
 		select {
 		case r.renewed <- struct{}{}:
 		default:

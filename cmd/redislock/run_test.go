@@ -17,20 +17,20 @@ func TestRunEnvironmentAndStatus(t *testing.T) {
 	t.Parallel()
 	p := invoke(t, startMiniredis(t), "run", "b", "a", "-ttl=1m", "--", "sh", "-c",
 		`echo "$LOCK_NAME/$LOCK_FENCE/$LOCK_TOKEN"; redislock ls; exit 7`)
-	require.Equal(t, 7, p.wait(), p.err.String())
+	require.Equal(t, 7, p.wait(), p.stderr.String())
 	const token = `[0-9a-f-]{36}`
-	require.Regexp(t, `^b\na/\d+\n\d+/`+token+`\n`+token+`\nNAME .*\na  .*/\d+ sh .*\nb  .*/\d+ sh .*\n$`, p.out.String())
-	require.Empty(t, p.err.String())
+	require.Regexp(t, `^b\na/\d+\n\d+/`+token+`\n`+token+`\nNAME .*\na  .*/\d+ sh .*\nb  .*/\d+ sh .*\n$`, p.stdout.String())
+	require.Empty(t, p.stderr.String())
 }
 
 func TestRunStandardStreams(t *testing.T) {
 	t.Parallel()
 	p := start(t, startMiniredis(t), "run", "a", "--", "sh", "-c", "cat; echo error >&2")
-	_, err := p.in.Write([]byte("line\n"))
+	_, err := p.stdin.Write([]byte("line\n"))
 	require.NoError(t, err)
 	require.Zero(t, p.wait())
-	require.Equal(t, "line\n", p.out.String())
-	require.Equal(t, "error\n", p.err.String())
+	require.Equal(t, "line\n", p.stdout.String())
+	require.Equal(t, "error\n", p.stderr.String())
 }
 
 func TestRunReleasesLocks(t *testing.T) {
@@ -39,7 +39,7 @@ func TestRunReleasesLocks(t *testing.T) {
 	for range 2 {
 		require.Equal(t, 1, invoke(t, url, "run", "-try", "a", "b", "--", "false").wait())
 	}
-	require.Empty(t, invoke(t, url, "ls").out.String())
+	require.Empty(t, invoke(t, url, "ls").stdout.String())
 }
 
 func TestRunContended(t *testing.T) {
@@ -49,24 +49,24 @@ func TestRunContended(t *testing.T) {
 	for _, limit := range []string{"-try", "-wait=3s", "-wait=0"} {
 		p := invoke(t, url, "run", limit, "free", "a", "--", "echo", "run")
 		require.Equal(t, 75, p.wait(), limit)
-		require.Empty(t, p.out.String())
-		require.Contains(t, p.err.String(), `"a" is held by the nightly job`)
+		require.Empty(t, p.stdout.String())
+		require.Contains(t, p.stderr.String(), `"a" is held by the nightly job`)
 	}
 	next := start(t, url, "run", "a", "--", "echo", "run")
 	waitForQueue(t, url, "a")
-	require.Empty(t, next.out.String())
-	_, _ = holder.in.Write([]byte("go\n"))
+	require.Empty(t, next.stdout.String())
+	_, _ = holder.stdin.Write([]byte("go\n"))
 	require.Equal(t, 3, holder.wait())
 	require.Zero(t, next.wait())
-	require.Equal(t, "run\n", next.out.String())
+	require.Equal(t, "run\n", next.stdout.String())
 }
 
 // waitForQueue waits until name has a waiter.
 func waitForQueue(t *testing.T, url, name string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		return !strings.Contains(invoke(t, url, "show", "-json", name).out.String(), `"queue": []`)
-	}, waitTimeout, tick)
+		return !strings.Contains(invoke(t, url, "show", "-json", name).stdout.String(), `"queue": []`)
+	}, waitTimeout, pollInterval)
 }
 
 func TestSignalsWhileWaiting(t *testing.T) {
@@ -78,8 +78,8 @@ func TestSignalsWhileWaiting(t *testing.T) {
 		waitForQueue(t, url, "a")
 		require.NoError(t, p.Process.Signal(s))
 		require.Equal(t, status, p.wait())
-		require.Empty(t, p.out.String())
-		require.Contains(t, invoke(t, url, "show", "-json", "a").out.String(), `"queue": []`, "the waiter withdrew")
+		require.Empty(t, p.stdout.String())
+		require.Contains(t, invoke(t, url, "show", "-json", "a").stdout.String(), `"queue": []`, "the waiter withdrew")
 	}
 }
 
@@ -90,11 +90,11 @@ func TestSignalsAreForwardedOnce(t *testing.T) {
 	for _, s := range job.Forwarded {
 		require.NoError(t, p.Process.Signal(s))
 		want += "got " + s.String() + "\n"
-		p.waitFor(&p.out, want)
+		p.waitFor(&p.stdout, want)
 	}
-	_, _ = p.in.Write([]byte("end\n"))
+	_, _ = p.stdin.Write([]byte("end\n"))
 	require.Equal(t, 3, p.wait())
-	require.Equal(t, want+"read end\n", p.out.String())
+	require.Equal(t, want+"read end\n", p.stdout.String())
 }
 
 // nohup and the shell's & start a command with signals ignored.
@@ -119,31 +119,31 @@ func TestLockIsHeldUntilSignaledChildrenExit(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	p := start(t, url, "run", "a", "--", "sh", "-c", `sh -c 'trap "redislock ls; exit" TERM; echo ready; while :; do sleep 0.01; done' & wait`)
-	p.waitFor(&p.out, "ready")
+	p.waitFor(&p.stdout, "ready")
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	require.Equal(t, 143, p.wait())
-	require.Contains(t, p.out.String(), "\na ", "held while the inner shell exits")
+	require.Contains(t, p.stdout.String(), "\na ", "held while the inner shell exits")
 }
 
 func TestRevokeTerminatesJob(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	p := start(t, url, "run", "-ttl", shortLease.String(), "-grace=20s", "a", "--", "sh", "-c", "echo ready; sleep 60; echo survived")
-	p.waitFor(&p.out, "ready")
+	p.waitFor(&p.stdout, "ready")
 	require.Zero(t, invoke(t, url, "revoke", "a").wait())
 	require.Equal(t, 74, p.wait())
-	require.Equal(t, "ready\n", p.out.String())
-	require.Contains(t, p.err.String(), `"a": lock was lost: it was revoked; the command is told to end`)
+	require.Equal(t, "ready\n", p.stdout.String())
+	require.Contains(t, p.stderr.String(), `"a": lock was lost: it was revoked; the command is told to end`)
 }
 
 func TestJobIgnoringSIGTERMIsKilled(t *testing.T) {
 	t.Parallel()
 	url := startMiniredis(t)
 	p := start(t, url, "run", "-ttl", shortLease.String(), "-grace=50ms", "a", "--", "sh", "-c", `trap "" TERM; sleep 60 & echo ready; wait`)
-	p.waitFor(&p.out, "ready")
+	p.waitFor(&p.stdout, "ready")
 	require.Zero(t, invoke(t, url, "break", "-yes", "a").wait())
 	require.Equal(t, 74, p.wait())
-	require.Contains(t, p.err.String(), "is killed")
+	require.Contains(t, p.stderr.String(), "is killed")
 }
 
 // The notice about the lost lock raises SIGPIPE.
@@ -157,7 +157,7 @@ func TestRunSurvivesClosedStderr(t *testing.T) {
 	require.NoError(t, p.Start())
 	require.NoError(t, write.Close())
 	require.NoError(t, read.Close())
-	require.Eventually(t, func() bool { return invoke(t, url, "revoke", "a").wait() == 0 }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return invoke(t, url, "revoke", "a").wait() == 0 }, waitTimeout, pollInterval)
 	require.Error(t, p.Wait())
 	require.Equal(t, 74, p.ProcessState.ExitCode())
 }
@@ -168,7 +168,7 @@ func TestDaemonOutlivesLock(t *testing.T) {
 	p := invoke(t, url, "run", "a", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!")
 	require.Zero(t, p.wait())
 	require.Equal(t, 1, invoke(t, url, "show", "a").wait(), "the name is free")
-	require.NoError(t, exec.Command("kill", strings.TrimSpace(p.out.String())).Run(), "the daemon is alive")
+	require.NoError(t, exec.Command("kill", strings.TrimSpace(p.stdout.String())).Run(), "the daemon is alive")
 }
 
 func TestKilledSupervisorTerminatesJob(t *testing.T) {
@@ -176,9 +176,9 @@ func TestKilledSupervisorTerminatesJob(t *testing.T) {
 	url := startMiniredis(t)
 	p := startHolder(t, url, "-ttl=10m", "a")
 	require.NoError(t, p.Process.Kill())
-	p.waitFor(&p.out, "got terminated")
+	p.waitFor(&p.stdout, "got terminated")
 	require.Zero(t, invoke(t, url, "show", "a").wait(), "the name is taken until the lease ends")
-	_, _ = p.in.Write([]byte("end\n"))
+	_, _ = p.stdin.Write([]byte("end\n"))
 	require.Equal(t, -1, p.wait())
 }
 
@@ -188,18 +188,18 @@ func TestMinHold(t *testing.T) {
 	require.Zero(t, invoke(t, url, "run", "-min-hold=1m", "a", "--", "true").wait())
 	late := invoke(t, url, "run", "-try", "a", "--", "true")
 	require.Equal(t, 75, late.wait())
-	require.Regexp(t, `"a" was released by \S+ true, and is kept for another \S+ by its minimal hold`, late.err.String())
-	require.Regexp(t, `\na +\S+ true \(ended\) `, invoke(t, url, "ls").out.String())
-	require.Contains(t, invoke(t, url, "show", "-json", "a").out.String(), `"kept": true`)
-	require.Regexp(t, `^"a" is free\. It was kept after the end of \S+ true\.\n$`, invoke(t, url, "revoke", "a").out.String())
-	require.Empty(t, invoke(t, url, "ls").out.String())
+	require.Regexp(t, `"a" was released by \S+ true, and is kept for another \S+ by its minimal hold`, late.stderr.String())
+	require.Regexp(t, `\na +\S+ true \(ended\) `, invoke(t, url, "ls").stdout.String())
+	require.Contains(t, invoke(t, url, "show", "-json", "a").stdout.String(), `"kept": true`)
+	require.Regexp(t, `^"a" is free\. It was kept after the end of \S+ true\.\n$`, invoke(t, url, "revoke", "a").stdout.String())
+	require.Empty(t, invoke(t, url, "ls").stdout.String())
 }
 
 func TestVersionFlag(t *testing.T) {
 	t.Parallel()
-	want := invoke(t, "", "version").out.String()
+	want := invoke(t, "", "version").stdout.String()
 	for _, flag := range []string{"-version", "--version"} {
-		require.Equal(t, want, invoke(t, "", flag).out.String())
+		require.Equal(t, want, invoke(t, "", flag).stdout.String())
 	}
 }
 
@@ -261,11 +261,11 @@ func TestErrorMessages(t *testing.T) {
 		{64, "-redis redis://:a/secret@DOWN ls", "characters that must be escaped"},
 	} {
 		p := invoke(t, url, strings.Fields(down.Replace(c.args))...)
-		require.Equal(t, c.status, p.wait(), "%s: %s", c.args, &p.err)
-		require.Contains(t, p.err.String(), down.Replace(c.want), c.args)
-		require.Regexp(t, regexp.MustCompile(`^redislock: [^\n]+`), p.err.String(), c.args)
-		require.NotContains(t, p.err.String(), "secret")
-		require.Empty(t, p.out.String(), c.args)
+		require.Equal(t, c.status, p.wait(), "%s: %s", c.args, &p.stderr)
+		require.Contains(t, p.stderr.String(), down.Replace(c.want), c.args)
+		require.Regexp(t, regexp.MustCompile(`^redislock: [^\n]+`), p.stderr.String(), c.args)
+		require.NotContains(t, p.stderr.String(), "secret")
+		require.Empty(t, p.stdout.String(), c.args)
 	}
 }
 
@@ -278,10 +278,10 @@ func TestSharedAndLimit(t *testing.T) {
 		require.Equal(t, want, invoke(t, url, "run", "-try", flag, "a", "--", "true").wait(), flag)
 	}
 	for _, subcommand := range []string{"ls", "show"} {
-		require.Contains(t, invoke(t, url, subcommand, "a").out.String(), "(shared, holders: 2)")
-		require.Regexp(t, `"shared": true,\s+"holders": 2`, invoke(t, url, subcommand, "-json", "a").out.String())
+		require.Contains(t, invoke(t, url, subcommand, "a").stdout.String(), "(shared, holders: 2)")
+		require.Regexp(t, `"shared": true,\s+"holders": 2`, invoke(t, url, subcommand, "-json", "a").stdout.String())
 	}
-	require.Contains(t, invoke(t, url, "revoke", "a").out.String(), `"a" is revoked. Each holder is told`)
+	require.Contains(t, invoke(t, url, "revoke", "a").stdout.String(), `"a" is revoked. Each holder is told`)
 }
 
 func TestNestedRun(t *testing.T) {
@@ -301,10 +301,10 @@ func TestNestedRun(t *testing.T) {
 		"-s a -- redislock -redis " + other + " run a": 0,
 	} {
 		p := invoke(t, url, strings.Fields("run "+line+" -- true")...)
-		require.Equal(t, want, p.wait(), "%s: %s", line, &p.err)
-		require.Equal(t, want != 0, strings.Contains(p.err.String(), "enclosing redislock run"), line)
+		require.Equal(t, want, p.wait(), "%s: %s", line, &p.stderr)
+		require.Equal(t, want != 0, strings.Contains(p.stderr.String(), "enclosing redislock run"), line)
 	}
-	require.Equal(t, "b\n", invoke(t, url, strings.Fields("run a -- redislock run b -- printenv LOCK_NAME")...).out.String())
+	require.Equal(t, "b\n", invoke(t, url, strings.Fields("run a -- redislock run b -- printenv LOCK_NAME")...).stdout.String())
 }
 
 // A daemon keeps the environment of a run that has ended.
@@ -312,7 +312,7 @@ func TestFinishedRunDoesNotCountAsEnclosing(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"-x", "-s"} {
 		url := startMiniredis(t)
-		stale := strings.TrimSpace(invoke(t, url, "run", mode, "a", "--", "printenv", heldVariable).out.String())
+		stale := strings.TrimSpace(invoke(t, url, "run", mode, "a", "--", "printenv", heldVariable).stdout.String())
 		holder := startHolder(t, url, mode, "a")
 		p := startShell(t, url, "", heldVariable+"="+stale+" redislock run a -- true")
 		waitForQueue(t, url, "a")
@@ -325,7 +325,7 @@ func TestRunPassesExtraDescriptors(t *testing.T) {
 	t.Parallel()
 	p := startShell(t, startMiniredis(t), "", `redislock run a -- sh -c 'echo three >&3; echo four >&4' 3>&1 4>&1`)
 	require.Zero(t, p.wait())
-	require.Equal(t, "three\nfour\n", p.out.String())
+	require.Equal(t, "three\nfour\n", p.stdout.String())
 }
 
 func TestScriptWithoutInterpreter(t *testing.T) {
@@ -333,6 +333,6 @@ func TestScriptWithoutInterpreter(t *testing.T) {
 	url := startMiniredis(t)
 	p := invoke(t, url, "run", "a", "--", writeScript(t, t.TempDir(), "script", "true\n"))
 	require.Equal(t, 126, p.wait())
-	require.Contains(t, p.err.String(), "#!/bin/sh")
+	require.Contains(t, p.stderr.String(), "#!/bin/sh")
 	require.Equal(t, 1, invoke(t, url, "show", "a").wait())
 }

@@ -47,7 +47,7 @@ func (s *servers) failoverClient() (*redis.Client, error) {
 	switch {
 	case o.Password != "":
 	case o.Username != "":
-		o.Password = cmp.Or(s.password, o.SentinelPassword, anyPassword)
+		o.Password = cmp.Or(s.envPassword, o.SentinelPassword, anyPassword)
 	default:
 		o.Username, o.Password = o.SentinelUsername, o.SentinelPassword
 	}

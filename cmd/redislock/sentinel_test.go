@@ -30,10 +30,10 @@ func TestRunSurvivesFrozenPrimaryAndSentinel(t *testing.T) {
 			inUse.frozen.Store(true)
 			promote(replica)
 
-			terminated := func() bool { return strings.Contains(p.out.String(), "got terminated") }
-			require.Eventually(t, func() bool { return replica.TTL("lock:a") > 0 || terminated() }, waitTimeout, tick)
-			_, _ = p.in.Write([]byte("end\n"))
-			require.Equal(t, 3, p.wait(), "%s", &p.err)
+			terminated := func() bool { return strings.Contains(p.stdout.String(), "got terminated") }
+			require.Eventually(t, func() bool { return replica.TTL("lock:a") > 0 || terminated() }, waitTimeout, pollInterval)
+			_, _ = p.stdin.Write([]byte("end\n"))
+			require.Equal(t, 3, p.wait(), "%s", &p.stderr)
 			require.False(t, replica.Exists("lock:a"), "released on the new primary")
 		})
 	}

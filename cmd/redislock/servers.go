@@ -25,11 +25,11 @@ type servers struct {
 	caCert, cert, key string
 	nodeTimeout       duration
 
-	password string // the value of REDISCLI_AUTH
+	envPassword string // the value of REDISCLI_AUTH
 
 	// Set by configure.
 	addresses []address
-	tls       *tls.Config // the certificates from the flags
+	baseTLS   *tls.Config // the certificates from the flags
 }
 
 // String lists the servers by host and port.
@@ -51,7 +51,7 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	if err := s.configure(os.Getenv("REDIS_URL")); err != nil {
 		return nil, err
 	}
-	s.password = os.Getenv("REDISCLI_AUTH")
+	s.envPassword = os.Getenv("REDISCLI_AUTH")
 	s.resolveCredentials(ctx)
 	clients, err := s.clients()
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	}
 	// The library's default node timeout suits a service next to its servers.
 	// A command may run anywhere, and prefers a slow answer to none.
-	nodeTimeout := cmp.Or(s.nodeTimeout.d, min(max(ttl/6, 5*time.Millisecond), time.Second))
+	nodeTimeout := cmp.Or(s.nodeTimeout.value, min(max(ttl/6, 5*time.Millisecond), time.Second))
 	opts = append(opts, redislock.WithPrefix(s.prefix), redislock.WithNodeTimeout(nodeTimeout))
 	var locker *redislock.Locker
 	if len(clients) == 1 {
@@ -148,7 +148,7 @@ func (s *servers) clusterClient() (*redis.ClusterClient, error) {
 // drain waits for the releases and withdrawals that run in the background.
 // Exiting before them would leave a name taken until its lease ends.
 func (s *servers) drain(locker *redislock.Locker) {
-	ctx, cancel := context.WithTimeout(context.Background(), max(2*time.Second, 2*s.nodeTimeout.d))
+	ctx, cancel := context.WithTimeout(context.Background(), max(2*time.Second, 2*s.nodeTimeout.value))
 	defer cancel()
 	_ = locker.Drain(ctx) // what is left on an unreachable server expires
 }
@@ -159,7 +159,7 @@ func (s *servers) explain(err error) error {
 	var reply redis.Error
 	switch {
 	case status == statusUsage:
-		err = s.withName(err)
+		err = s.withLockName(err)
 	case status == statusNoRedis && !errors.As(err, &reply):
 		advice := errors.Join(s.diagnoseTLS(context.Background())...)
 		err = errors.Join(err, cmp.Or(advice, fmt.Errorf("no answer from %s: set REDIS_URL or -redis if that is wrong", s)))
@@ -167,8 +167,8 @@ func (s *servers) explain(err error) error {
 	return withStatus(status, err)
 }
 
-// withName replaces the operation and key in err with the name of the lock.
-func (s *servers) withName(err error) error {
+// withLockName replaces the operation and key in err with the name of the lock.
+func (s *servers) withLockName(err error) error {
 	var cause *redislock.Error
 	if !errors.As(err, &cause) {
 		return err

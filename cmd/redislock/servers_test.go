@@ -28,8 +28,8 @@ func requireWorks(t *testing.T, url string, flags ...string) {
 	with := func(args ...string) *process { return invoke(t, url, append(flags, args...)...) }
 	inner := "redislock " + strings.Join(flags, " ") + " ls"
 	p := with("run", "order:1", "order:2", "--", "sh", "-c", inner)
-	require.Zero(t, p.wait(), p.err.String())
-	require.Regexp(t, `^NAME .*\norder:1 .*\norder:2 .*\n$`, p.out.String())
+	require.Zero(t, p.wait(), p.stderr.String())
+	require.Regexp(t, `^NAME .*\norder:1 .*\norder:2 .*\n$`, p.stdout.String())
 	require.Equal(t, 1, with("show", "order:1").wait(), "the lock was released")
 }
 
@@ -95,7 +95,7 @@ func TestDistantQuorum(t *testing.T) {
 		{"run -try -node-timeout 30ms a -- true", 69},
 	} {
 		p := invoke(t, url, strings.Fields(c.line)...)
-		require.Equal(t, c.want, p.wait(), "%s: %s", c.line, &p.err)
+		require.Equal(t, c.want, p.wait(), "%s: %s", c.line, &p.stderr)
 		for _, s := range servers {
 			require.False(t, s.Exists("lock:a"), c.line)
 		}
@@ -108,7 +108,7 @@ func TestSignalDuringAcquisitionLeavesNoLock(t *testing.T) {
 	relay := redisserver.NewRelay(t, server.Addr())
 	relay.Delay(200 * time.Millisecond)
 	p := start(t, "redis://"+relay.Addr(), "run", "a", "--", "sleep", "60")
-	require.Eventually(t, func() bool { return server.Exists("lock:a") }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return server.Exists("lock:a") }, waitTimeout, pollInterval)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	require.Equal(t, 143, p.wait())
 	require.False(t, server.Exists("lock:a"))
@@ -133,9 +133,9 @@ func TestCredentialsOnRealServer(t *testing.T) {
 		if c.refusal != "" {
 			want = statusNoRedis
 		}
-		require.Equal(t, want, p.wait(), "%+v: %s", c, &p.err)
-		require.Contains(t, p.err.String(), c.refusal)
-		require.NotContains(t, p.err.String(), "secret")
+		require.Equal(t, want, p.wait(), "%+v: %s", c, &p.stderr)
+		require.Contains(t, p.stderr.String(), c.refusal)
+		require.NotContains(t, p.stderr.String(), "secret")
 	}
 	requireWorks(t, "redis://anyone@"+redisserver.Start(t).Addr())
 }

@@ -162,7 +162,7 @@ func (c settingCase) check(t *testing.T, mode, source, dir string, config *tls.C
 	}
 	p := startShell(t, variable, dir, line+" -node-timeout 30s show a")
 	status := p.wait()
-	require.NotContains(t, p.err.String(), "secret")
+	require.NotContains(t, p.stderr.String(), "secret")
 	requests := func(servers []*mockServer) (all string) {
 		for _, m := range servers {
 			all += m.requests.String()
@@ -170,11 +170,11 @@ func (c settingCase) check(t *testing.T, mode, source, dir string, config *tls.C
 		return all
 	}
 	if strings.Contains(c.refused, mode) {
-		require.Equal(t, statusUsage, status, "%s", &p.err)
+		require.Equal(t, statusUsage, status, "%s", &p.stderr)
 		require.Empty(t, requests(given))
 		return
 	}
-	require.Equal(t, statusFree, status, "%s", &p.err)
+	require.Equal(t, statusFree, status, "%s", &p.stderr)
 	require.Contains(t, requests(stores), "lock:a")
 	require.Contains(t, requests(stores), c.request)
 }

@@ -88,7 +88,7 @@ func (o *options) collect(locker *redislock.Locker, args arguments) ([]redislock
 // revokedMark follows the holder of a revoked lock.
 const revokedMark = " (revoked)"
 
-func holder(info redislock.Info) string {
+func formatHolder(info redislock.Info) string {
 	who := holderName(info)
 	if info.Shared {
 		who += fmt.Sprintf(" (shared, holders: %d)", info.Holders)
@@ -104,35 +104,35 @@ func holder(info redislock.Info) string {
 
 func holderName(info redislock.Info) string { return cmp.Or(sanitize(info.Metadata), "(unknown)") }
 
-func age(info redislock.Info, now time.Time) string {
+func formatAge(info redislock.Info, now time.Time) string {
 	if info.Since.IsZero() {
 		return "?"
 	}
 	return formatDuration(max(0, now.Sub(info.Since)))
 }
 
-func lease(info redislock.Info) string {
+func formatLease(info redislock.Info) string {
 	if info.TTL < 0 {
 		return "no end"
 	}
 	return formatDuration(info.TTL)
 }
 
-// summary describes a held lock in one sentence.
-func summary(info redislock.Info) string {
+// describeLock describes a held lock in one sentence.
+func describeLock(info redislock.Info) string {
 	info = maskInfo(info)
 	if info.Kept {
 		return fmt.Sprintf("%q was released by %s, and is kept for another %s by its minimal hold",
-			info.Name, holderName(info), lease(info))
+			info.Name, holderName(info), formatLease(info))
 	}
-	text := fmt.Sprintf("%q is held by %s", info.Name, holder(info))
+	text := fmt.Sprintf("%q is held by %s", info.Name, formatHolder(info))
 	if !info.Since.IsZero() {
-		text += ", for " + age(info, time.Now()) + " so far"
+		text += ", for " + formatAge(info, time.Now()) + " so far"
 	}
 	if info.TTL < 0 {
 		return text + "; its lease has no end"
 	}
-	return text + "; its lease ends in " + lease(info) + " unless it is renewed"
+	return text + "; its lease ends in " + formatLease(info) + " unless it is renewed"
 }
 
 func show(o *options, args arguments) error {
@@ -168,11 +168,11 @@ func notHeldError(name string) error {
 
 func printDetails(w io.Writer, info redislock.Info, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "name\t%s\nheld by\t%s\n", sanitize(info.Name), holder(info))
+	fmt.Fprintf(t, "name\t%s\nheld by\t%s\n", sanitize(info.Name), formatHolder(info))
 	if !info.Since.IsZero() {
-		fmt.Fprintf(t, "since\t%s (%s)\n", info.Since.Format(time.DateTime), age(info, now))
+		fmt.Fprintf(t, "since\t%s (%s)\n", info.Since.Format(time.DateTime), formatAge(info, now))
 	}
-	fmt.Fprintf(t, "lease\t%s\nfence\t%d\nwaiting\t%d\n", lease(info), info.Fence, info.Waiters)
+	fmt.Fprintf(t, "lease\t%s\nfence\t%d\nwaiting\t%d\n", formatLease(info), info.Fence, info.Waiters)
 	for i, who := range info.Queue {
 		fmt.Fprintf(t, "\t%d. %s\n", i+1, cmp.Or(sanitize(who), "(unknown)"))
 	}

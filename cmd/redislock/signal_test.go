@@ -42,10 +42,10 @@ func signalAll(pids []int, s syscall.Signal) {
 // forwarded after the others shows that no copy of them is still on its way.
 func requireSignals(t *testing.T, p *process, want string) {
 	t.Helper()
-	p.waitFor(&p.out, want)
+	p.waitFor(&p.stdout, want)
 	require.NoError(t, p.Process.Signal(syscall.SIGWINCH))
-	p.waitFor(&p.out, "got window changed\n")
-	require.Equal(t, "ready\n"+want+"got window changed\n", p.out.String())
+	p.waitFor(&p.stdout, "got window changed\n")
+	require.Equal(t, "ready\n"+want+"got window changed\n", p.stdout.String())
 }
 
 func TestSignalReachesJobOnce(t *testing.T) {
@@ -72,7 +72,7 @@ func TestSignalReachesJobOnce(t *testing.T) {
 			for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGHUP} {
 				signalAll(pids, s)
 				want += "got " + s.String() + "\n"
-				p.waitFor(&p.out, want)
+				p.waitFor(&p.stdout, want)
 			}
 			requireSignals(t, p, want)
 		})
@@ -85,7 +85,7 @@ func TestDirectSignalIsForwardedAfterUnitStop(t *testing.T) {
 	signalAll(family(t, p.Process.Pid), syscall.SIGTERM)
 	requireSignals(t, p, "got terminated\n")
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
-	p.waitFor(&p.out, "changed\ngot terminated\n")
+	p.waitFor(&p.stdout, "changed\ngot terminated\n")
 }
 
 // The command dies of the signal. Its child, in another process group, keeps
@@ -95,9 +95,9 @@ func TestUnitStopSignalsDescendantsOnce(t *testing.T) {
 	requirePrograms(t, "bash")
 	p := start(t, startMiniredis(t), "run", "-grace=1s", "a", "--",
 		"bash", "-c", "set -m; "+echoVariable+`=1 "$0" & wait`, os.Args[0])
-	p.waitFor(&p.out, "ready")
+	p.waitFor(&p.stdout, "ready")
 	signalAll(family(t, p.Process.Pid), syscall.SIGTERM)
-	p.waitFor(&p.err, "is killed")
+	p.waitFor(&p.stderr, "is killed")
 	require.Equal(t, 143, p.wait())
-	require.Equal(t, "ready\ngot terminated\n", p.out.String())
+	require.Equal(t, "ready\ngot terminated\n", p.stdout.String())
 }

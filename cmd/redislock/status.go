@@ -40,10 +40,10 @@ func (e *exitError) Unwrap() error { return e.err }
 
 func withStatus(status int, err error) *exitError { return &exitError{status: status, err: err} }
 
-// signalExit returns the result of a run that s ended. If broadcast is set, s
+// signalExit returns the result of a run that s ended. If toGroup is set, s
 // was sent to the whole process group.
-func signalExit(s syscall.Signal, broadcast bool) *exitError {
-	return &exitError{status: statusSignal + int(s), ctrlC: broadcast && s == syscall.SIGINT}
+func signalExit(s syscall.Signal, toGroup bool) *exitError {
+	return &exitError{status: statusSignal + int(s), ctrlC: toGroup && s == syscall.SIGINT}
 }
 
 func usageErrorf(format string, args ...any) error {

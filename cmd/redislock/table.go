@@ -28,7 +28,7 @@ func tableLines(infos []redislock.Info, now time.Time) []string {
 	rows := [][]string{{"NAME", "HELD BY", "FOR", "LEASE", "WAITING"}}
 	for _, info := range infos {
 		info.Metadata = truncate(sanitize(info.Metadata), maxMetadataWidth)
-		rows = append(rows, []string{sanitize(info.Name), holder(info), age(info, now), lease(info), strconv.Itoa(info.Waiters)})
+		rows = append(rows, []string{sanitize(info.Name), formatHolder(info), formatAge(info, now), formatLease(info), strconv.Itoa(info.Waiters)})
 	}
 	widths := make([]int, len(rows[0])-1) // the last column needs no padding
 	for _, row := range rows {

@@ -18,7 +18,7 @@ import (
 type screen struct {
 	*exec.Cmd
 	t     *testing.T
-	out   output
+	shown output
 	keys  *os.File
 	ended chan struct{}
 }
@@ -35,7 +35,7 @@ func startOnTerminal(t *testing.T, url string, line ...string) *screen {
 		buffer := make([]byte, 4096)
 		for {
 			n, err := s.keys.Read(buffer)
-			_, _ = s.out.Write(buffer[:n])
+			_, _ = s.shown.Write(buffer[:n])
 			if err != nil { // EIO on Linux, once the other side is closed
 				return
 			}
@@ -68,8 +68,8 @@ func (s *screen) send(text string) {
 
 func (s *screen) waitFor(text string) {
 	s.t.Helper()
-	require.Eventually(s.t, func() bool { return strings.Contains(s.out.String(), text) }, waitTimeout, tick,
-		"no %q from %v: %s", text, s.Args, &s.out)
+	require.Eventually(s.t, func() bool { return strings.Contains(s.shown.String(), text) }, waitTimeout, pollInterval,
+		"no %q from %v: %s", text, s.Args, &s.shown)
 }
 
 func (s *screen) wait() int {
@@ -88,7 +88,7 @@ func TestBreakAsksForConfirmation(t *testing.T) {
 		s.waitFor("Break it? [y/N]")
 		s.send(answer)
 		require.Equal(t, 1, s.wait())
-		require.Contains(t, s.out.String(), "nothing was done")
+		require.Contains(t, s.shown.String(), "nothing was done")
 		require.Zero(t, invoke(t, url, "show", "a").wait(), "the lock is still held")
 	}
 	s := startOnTerminal(t, url, program(), "break", "a")
@@ -104,12 +104,12 @@ func TestBreakSparesNewHolder(t *testing.T) {
 	first := startHolder(t, url, "a")
 	s := startOnTerminal(t, url, program(), "break", "a")
 	s.waitFor("Break it? [y/N]")
-	_, _ = first.in.Write([]byte("end\n"))
+	_, _ = first.stdin.Write([]byte("end\n"))
 	require.Equal(t, 3, first.wait())
 	startHolder(t, url, "a")
 	s.send("y\n")
 	require.Equal(t, 1, s.wait())
-	require.Contains(t, s.out.String(), "the holder has changed")
+	require.Contains(t, s.shown.String(), "the holder has changed")
 	require.Zero(t, invoke(t, url, "show", "a").wait())
 }
 
@@ -118,11 +118,11 @@ func TestColorOnlyOnTerminal(t *testing.T) {
 	url := startMiniredis(t)
 	startHolder(t, url, "a")
 	const escape = "\x1b["
-	require.NotContains(t, invoke(t, url, "ls").out.String(), escape)
+	require.NotContains(t, invoke(t, url, "ls").stdout.String(), escape)
 	for line, colored := range map[string]bool{"redislock ls": true, "NO_COLOR=1 redislock ls": false, "TERM=dumb redislock ls": false} {
 		s := startOnTerminal(t, url, "sh", "-c", line)
 		require.Zero(t, s.wait())
-		require.Equal(t, colored, strings.Contains(s.out.String(), escape), line)
+		require.Equal(t, colored, strings.Contains(s.shown.String(), escape), line)
 	}
 }
 
@@ -132,14 +132,14 @@ func TestWatchRefreshes(t *testing.T) {
 	s := startOnTerminal(t, url, program(), "watch")
 	plain := start(t, url, "watch")
 	s.waitFor("no name is taken")
-	plain.waitFor(&plain.out, "no name is taken")
+	plain.waitFor(&plain.stdout, "no name is taken")
 	startHolder(t, url, "-metadata", "one\x1b[2Jline "+strings.Repeat("x", 60), "a")
 	s.waitFor("one\uFFFD[2Jline") // escape sequences are neutralized
-	first, _, _ := strings.Cut(s.out.String(), "F\x1b[J")
+	first, _, _ := strings.Cut(s.shown.String(), "F\x1b[J")
 	require.True(t, strings.HasSuffix(first, fmt.Sprintf("\x1b[%d", strings.Count(first, "\n"))),
 		"the previous table is erased: %q", first)
 	s.waitFor("xx…")
-	plain.waitFor(&plain.out, "\na ")
+	plain.waitFor(&plain.stdout, "\na ")
 	s.send("\x03")
 	require.Equal(t, -1, s.wait(), "by SIGINT")
 }
@@ -187,11 +187,11 @@ func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 	}
 	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
 	s.send("redislock run -ttl " + shortLease.String() + " a -- sh -c 'while :; do echo >>" + work + "; done'\n")
-	require.Eventually(t, func() bool { return done() > 0 }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return done() > 0 }, waitTimeout, pollInterval)
 	s.send("\x1a")
 	s.waitFor("]+  Stopped") // the path contains "Stopped" too
 	before := done()
-	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, pollInterval)
 	s.send("fg; echo status $?\n")
 	s.waitFor("status 74")
 	require.Equal(t, before, done())
@@ -205,7 +205,7 @@ func TestJobStoppedAtStartNeverResumes(t *testing.T) {
 	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
 	s.send("cd " + dir + "; redislock run -ttl " + shortLease.String() + " a -- sh -c 'kill -STOP 0; echo >resumed'\n")
 	s.waitFor("]+  Stopped")
-	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, tick)
+	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, pollInterval)
 	s.send("fg; echo status $?\n")
 	s.waitFor("status 74")
 	require.NoFileExists(t, filepath.Join(dir, "resumed"))
@@ -263,7 +263,7 @@ func TestCtrlCReachesWholePipeline(t *testing.T) {
 	compareWithFlock(t, func(t *testing.T, s *screen, run string, _ func() bool) {
 		s.send(run + " ./signals >&2 | ./signals </dev/tty\n")
 		twice := func(text string) {
-			require.Eventually(t, func() bool { return strings.Count(s.out.String(), text) == 2 }, waitTimeout, tick, "%s", &s.out)
+			require.Eventually(t, func() bool { return strings.Count(s.shown.String(), text) == 2 }, waitTimeout, pollInterval, "%s", &s.shown)
 		}
 		twice("ready")
 		s.send("\x03")
@@ -290,7 +290,7 @@ func TestTerminalForwardsOnlyDirectSignals(t *testing.T) {
 	s.waitFor("got interrupt")
 	require.NoError(t, s.Process.Signal(unix.SIGUSR1))
 	s.waitFor("got user defined signal 1")
-	require.Equal(t, 1, strings.Count(s.out.String(), "got interrupt"))
+	require.Equal(t, 1, strings.Count(s.shown.String(), "got interrupt"))
 	require.NoError(t, s.Process.Signal(unix.SIGINT))
 	s.waitFor("signal 1\r\ngot interrupt")
 }

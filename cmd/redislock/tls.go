@@ -22,7 +22,7 @@ func (s *servers) hasTLSFlags() bool { return s.caCert != "" || s.cert != "" || 
 
 // loadCertificates reads the files named by -cacert, -cert and -key.
 func (s *servers) loadCertificates() error {
-	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
+	s.baseTLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	verifies := func(a address) bool { return a.usesTLS() && !a.skipsVerification() }
 	switch {
 	case s.hasTLSFlags() && !slices.ContainsFunc(s.addresses, address.usesTLS):
@@ -37,8 +37,8 @@ func (s *servers) loadCertificates() error {
 		if err != nil {
 			return usageErrorf("-cacert: %w", maskPath(err))
 		}
-		s.tls.RootCAs = x509.NewCertPool()
-		if !s.tls.RootCAs.AppendCertsFromPEM(pem) {
+		s.baseTLS.RootCAs = x509.NewCertPool()
+		if !s.baseTLS.RootCAs.AppendCertsFromPEM(pem) {
 			return usageErrorf("-cacert: %s contains no PEM certificate", s.caCert)
 		}
 	}
@@ -47,7 +47,7 @@ func (s *servers) loadCertificates() error {
 		if err != nil {
 			return usageErrorf("-cert and -key: %w", maskPath(err))
 		}
-		s.tls.Certificates = []tls.Certificate{pair}
+		s.baseTLS.Certificates = []tls.Certificate{pair}
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (s *servers) tlsConfig(a address) *tls.Config {
 	if !a.usesTLS() {
 		return nil
 	}
-	config := s.tls.Clone()
+	config := s.baseTLS.Clone()
 	config.ServerName = a.url.Hostname()
 	config.InsecureSkipVerify = a.skipsVerification()
 	return config

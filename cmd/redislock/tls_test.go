@@ -85,7 +85,7 @@ func TestMutualTLS(t *testing.T) {
 		{addr, "-cert client.crt -key server.key", 64, "does not match"},
 	} {
 		p := startShell(t, c.url, dir, "redislock "+c.flags+" run a -- true")
-		require.Equal(t, c.status, p.wait(), "%+v: %s", c, &p.err)
-		require.Contains(t, p.err.String(), c.want)
+		require.Equal(t, c.status, p.wait(), "%+v: %s", c, &p.stderr)
+		require.Contains(t, p.stderr.String(), c.want)
 	}
 }

@@ -5,7 +5,7 @@
 //	supervisor      the caller; holds the lock and reports each renewal
 //	├─ guard        ends the job before the lease ends
 //	│  ├─ starter   becomes the command once the lock is held
-//	│  └─ bystander without a terminal; detects signals sent to every process
+//	│  └─ bystander no terminal; detects signals sent to every process
 //	└─ witness      on a terminal; detects signals sent to the whole group
 //
 // The job is the command and those of its descendants that do not call setsid.

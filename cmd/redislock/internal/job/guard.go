@@ -226,7 +226,7 @@ func (g *guard) forward(s Signal) {
 		g.signaled |= sameGroup
 	}
 	switch {
-	case s.Broadcast && g.tree.commandGroup() == g.tree.callerGroup:
+	case s.ToGroup && g.tree.commandGroup() == g.tree.callerGroup:
 		// The command already has it.
 	case s.Terminates():
 		g.tree.signal(sameGroup, s.Number)

@@ -18,9 +18,9 @@ var Forwarded = slices.Concat(terminating, []os.Signal{unix.SIGUSR1, unix.SIGUSR
 // A Signal is a signal that the supervisor received.
 type Signal struct {
 	Number unix.Signal
-	// Broadcast reports that the signal was sent to the whole process group
+	// ToGroup reports that the signal was sent to the whole process group
 	// that the supervisor shares with the command, as Ctrl-C is.
-	Broadcast bool
+	ToGroup bool
 }
 
 // Terminates reports whether s asks a process to exit.

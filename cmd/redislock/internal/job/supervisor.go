@@ -145,7 +145,7 @@ func (s *Supervisor) classify(caught <-chan os.Signal) {
 		sig := Signal{Number: number.(unix.Signal)}
 		if s.witness != nil {
 			s.witness.send(sig.Number)
-			s.witness.receive(&sig.Broadcast)
+			s.witness.receive(&sig.ToGroup)
 		}
 		s.signals <- sig
 	}
