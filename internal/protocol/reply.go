@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 
@@ -18,8 +19,9 @@ const (
 // tagLength is how many bytes of its token a reply starts with.
 const tagLength = 8
 
-// tagOf returns the start of the replies to a request about token.
-func tagOf(token string) string { return token[:min(len(token), tagLength)] }
+// tagOf returns the start of the replies to a request about token. Another
+// library's token may be empty, which leaves only the separator.
+func tagOf(token string) string { return cmp.Or(token[:min(len(token), tagLength)], " ") }
 
 // ParseDone parses a reply that only says whether the script took effect.
 func ParseDone(reply string) (done bool, err error) {
