@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -91,7 +92,7 @@ func (lk *Locker) acquire(ctx context.Context, name string, ttl time.Duration, o
 			return a.finish(ctx, nil, ErrNotAcquired)
 		}
 	}
-	a.claim.Undo(ctx)
+	a.claim.Undo(ctx, cleanup.Revoked)
 	return lk.acquire(ctx, name, ttl, opts)
 }
 
@@ -156,21 +157,13 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 	}
 	a.lk.clocks.Begin()
 	defer a.lk.clocks.End()
-	returned := false
-	defer func() {
-		if !returned { // a client hook panicked
-			a.claim.Undo(ctx)
-		}
-	}()
 	var r protocol.AcquireReply
 	var err error
 	_ = transport.Retry(ctx, func(unbatched bool) (bool, error) {
 		a.observed.attempted()
-		r, err = a.claim.Acquire(ctx, backend.AcquireAttempt{Unbatched: unbatched, Brief: true})
+		r, err = a.claim.Acquire(ctx, backend.AcquireAttempt{Unbatched: unbatched, NoWait: true})
 		return !retryable(err) || r.Final, err
 	})
-	returned = true
-
 	if err != nil {
 		return a.finish(ctx, nil, transport.WithContextError(ctx, err))
 	}
@@ -219,11 +212,10 @@ func (a *acquisition) via(source waitq.Source) Via {
 // have queued or granted in a reply that never arrived.
 func (a *acquisition) finish(ctx context.Context, lock *Lock, err error) (*Lock, error) {
 	if err == nil {
-		a.claim.Granted(lock.fence, lock.granted)
 		return a.emitResult(ctx, lock, nil)
 	}
 	failedAt := time.Now()
-	a.claim.Undo(ctx)
+	a.claim.Undo(ctx, cleanup.CallerLeft)
 	if a.warned || errors.As(err, new(*transport.PanicError)) {
 		a.lk.log.Wait(ctx)
 	}
@@ -241,10 +233,6 @@ const withdrawGrace = 30 * time.Millisecond
 // often exits right after a canceled call, and an unfinished withdrawal could
 // leave the lock orphaned for its whole TTL.
 func (a *acquisition) awaitWithdrawal(since time.Time) {
-	handoff := a.lk.queues.PendingHandoff(&a.waiter)
-	if handoff == nil && !a.lk.pending.Has(a.Token.Text) {
-		return
-	}
 	grace := withdrawGrace
 	if a.opts.inSet {
 		grace /= 2 // a set also has to release its other locks
@@ -254,13 +242,13 @@ func (a *acquisition) awaitWithdrawal(since time.Time) {
 	}
 	limit, cancel := context.WithDeadline(context.Background(), since.Add(grace))
 	defer cancel()
-	if handoff != nil { // it may grant or queue the token again
+	if handoff := a.lk.queues.PendingHandoff(&a.waiter); handoff != nil { // it may grant or queue the token again
 		select {
 		case <-handoff:
 		case <-limit.Done():
 		}
 	}
-	_ = a.lk.pending.Wait(limit, a.Token.Text) // the rest runs in the background
+	a.lk.awaitToken(limit, a.Token.Text)
 }
 
 // failed wraps err in an [Error].

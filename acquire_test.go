@@ -84,8 +84,8 @@ func TestNewTicketReplacesStaleTicket(t *testing.T) {
 	})
 }
 
-// The attempt ran before the grant and the release. Only its reply is late.
-func TestAttemptOvertakenByGrantNeedsNoCleanup(t *testing.T) {
+// The attempt's reply arrives after the release, so it may have run after it.
+func TestAttemptOvertakenByGrantCostsOneRelease(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		holder := r.acquire("a", time.Hour)
 		lk := r.lockerOn(r.Connect())
@@ -108,7 +108,7 @@ func TestAttemptOvertakenByGrantNeedsNoCleanup(t *testing.T) {
 		require.Equal(t, 2, r.Requests(opRelease))
 		arrive()
 		time.Sleep(time.Minute)
-		require.Equal(t, 2, r.Requests(opRelease), "cleanup requests")
+		require.Equal(t, 3, r.Requests(opRelease))
 		requireNoCleanup(t, lk)
 	})
 }
@@ -140,7 +140,7 @@ func TestCleanupWithdrawsEverySentTicket(t *testing.T) {
 		arrive := r.Net.Delay(opAcquire)
 		require.Error(t, send("one", ""), "the delayed request should time out")
 		require.NoError(t, send("two", "one"))
-		claim.Undo(t.Context())
+		claim.Undo(t.Context(), cleanup.CallerLeft)
 		time.Sleep(time.Second)
 		arrive()
 		time.Sleep(cleanup.Window)
@@ -264,12 +264,10 @@ func TestCanceledWaiterDoesNotBlockOthers(t *testing.T) {
 	}
 }
 
-// requireNoCleanup fails if lk retains a cleanup task or a server's queue.
+// requireNoCleanup fails if lk retains a cleanup task.
 func requireNoCleanup(t *testing.T, lk *Locker) {
 	t.Helper()
-	tasks, servers := lk.backend.(*backend.Single).Cleaner().Len()
-	require.Zero(t, tasks)
-	require.Zero(t, servers)
+	require.Zero(t, lk.backend.(*backend.Single).Cleaner().Len())
 }
 
 // acquired is the result of an Acquire call and the time it returned.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
@@ -38,6 +39,6 @@ func (lk *Locker) endHandoff(ctx context.Context, next *waitq.Waiter, r protocol
 	case r.Next == protocol.NextNobody && !transport.MaybeExecuted(err):
 		lk.queues.RetryHead(next.Key)
 	case !served:
-		next.Owner.(*acquisition).claim.Undo(ctx)
+		next.Owner.(*acquisition).claim.Undo(ctx, cleanup.CallerLeft)
 	}
 }

@@ -52,7 +52,7 @@ type Locker struct {
 	renewals renewalTimers
 	queues   waitq.Table
 	handles  handleTable
-	pending  cleanup.Pending
+	pending  cleanup.Pending // releases; the backend counts the work that follows
 	log      *dispatch.Logger
 
 	deployment diagnose.Deployment
@@ -87,7 +87,10 @@ func New(client Client, opts ...Option) *Locker {
 	}
 	o := newOptions(opts)
 	lk := new(Locker)
-	hooks := cleanup.Hooks{Pending: &lk.pending, Undone: lk.undone, Freed: lk.queues.RetryHead, Ended: lk.settled}
+	hooks := cleanup.Hooks{
+		Started: lk.cleanupStarted, Undone: lk.undone, Settled: lk.settled,
+		Freed: func(t *cleanup.Task) { lk.queues.RetryHead(t.Keys.Lock) },
+	}
 	single := backend.NewSingle(newEngine(d, client, o), o.config(), o.replicaTimeout, hooks)
 	lk.deployment = diagnose.Deployment{
 		Servers: []diagnose.Server{{Addr: addrOf(client), Client: client, Conn: single.Conn()}},
@@ -154,7 +157,7 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 		servers = append(servers, redlock.Server{Addr: addrOf(client), Client: client, Conn: transport.NewConn(newEngine(d, client, o))})
 	}
 	lk := new(Locker)
-	q, err := redlock.New(servers, o.config(), o.nodeTimeout, cleanup.Hooks{Pending: &lk.pending, Undone: lk.undone}, o.log)
+	q, err := redlock.New(servers, o.config(), o.nodeTimeout, cleanup.Hooks{Started: lk.cleanupStarted, Undone: lk.undone}, o.log)
 	if err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
 	}
@@ -290,11 +293,21 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 // soon for a distant or slow Redis, and a quorum release returns before the
 // slowest server has replied. Give ctx a timeout: cleanup on an unreachable
 // server can be retried for minutes, or for the lock's TTL if that is longer.
+//
+// On a quorum, Drain succeeds once a majority of the servers is clean. It then
+// waits up to a second for the others.
 func (lk *Locker) Drain(ctx context.Context) error {
-	if lk.pending.Drain(ctx) != nil {
+	if lk.pending.Drain(ctx) != nil || lk.backend.Drain(ctx) != nil {
 		return &Error{Op: opDrain, Key: lk.opts.prefix, Err: transport.ContextError(ctx)}
 	}
 	return nil
+}
+
+// awaitToken is like Drain for one token. What has not finished when ctx ends
+// continues in the background.
+func (lk *Locker) awaitToken(ctx context.Context, token string) {
+	_ = lk.pending.Wait(ctx, token)
+	lk.backend.Await(ctx, token)
 }
 
 // MaxName is the maximum length of a lock name in bytes, without the prefix.
@@ -321,14 +334,19 @@ func (lk *Locker) keysFor(name string) (protocol.Keys, error) {
 	return keys, err
 }
 
-// undone reports that cleanup released an orphaned lock.
-func (lk *Locker) undone(ctx context.Context, key, token string) {
-	lk.opts.observer.undone(ctx, lk.opts.prefix, key, token)
+// cleanupStarted logs the reason for a cleanup task.
+func (lk *Locker) cleanupStarted(t *cleanup.Task) {
+	lk.log.Debug("redislock: cleaning up", "key", t.Keys.Lock, "token", shortToken(t.Token.Text), "reason", string(t.Reason))
 }
 
-// settled records that cleanup has removed token from Redis.
-func (lk *Locker) settled(token string) {
-	for _, l := range lk.handles.Of(token, nil) {
+// undone reports that cleanup released an orphaned lock.
+func (lk *Locker) undone(t *cleanup.Task) {
+	lk.opts.observer.undone(t.Ctx, lk.opts.prefix, t.Keys.Lock, t.Token.Text)
+}
+
+// settled records that cleanup has removed a token from Redis.
+func (lk *Locker) settled(t *cleanup.Task) {
+	for _, l := range lk.handles.Of(t.Token.Text, nil) {
 		l.apply(onSettle, nil)
 	}
 }
@@ -339,7 +357,7 @@ func (lk *Locker) pushed(payload string) {
 	switch {
 	case !ok || lk.queues.Pushed(token, g):
 	case g.Fence > 0:
-		lk.backend.Pushed(token) // its waiter has given up
+		lk.backend.Pushed(token)
 	case g.Server == 0: // other prompts are for waiters only
 		lk.promptToken(token)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -109,11 +110,14 @@ func (l *Lock) beginRelease() (r *release, begun bool) {
 	return l.release, begun
 }
 
+// errGoexit is the result of a release whose goroutine a client hook has ended.
+var errGoexit error = new(transport.PanicError)
+
 // releaseInline runs r in the goroutine of a caller that cannot be canceled,
 // which is much faster. To bound the wait, it stops retrying when the lease
 // has ended.
 func (l *Lock) releaseInline(ctx context.Context, r *release) {
-	err := transport.ErrInterrupted // remains if a client hook panics
+	err := errGoexit
 	defer func() { l.completeRelease(ctx, r, err) }()
 	err = transport.Retry(ctx, func(unbatched bool) (stop bool, err error) {
 		stop, err = l.attemptRelease(ctx, unbatched)
@@ -147,16 +151,11 @@ func (l *Lock) releaseAsync(ctx context.Context, r *release) {
 // retryRelease makes the remaining attempts of r in a background goroutine.
 // first is the error of the first attempt, or nil if none was made.
 func (l *Lock) retryRelease(ctx context.Context, r *release, first error) (err error) {
+	err = errGoexit
 	defer func() { l.completeRelease(ctx, r, err) }()
-	transport.Recover(func() {
-		err = transport.RetryAfter(ctx, first, func(unbatched bool) (bool, error) {
-			return l.attemptRelease(ctx, unbatched)
-		})
-	}, func(p *transport.PanicError) {
-		p.Log(l.lk.log)
-		err = p
+	return transport.RetryAfter(ctx, first, func(unbatched bool) (bool, error) {
+		return l.attemptRelease(ctx, unbatched)
 	})
-	return err
 }
 
 // attemptRelease sends one request and waits for the reply.
@@ -164,7 +163,7 @@ func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, e
 	request, a := l.beginReleaseAttempt()
 	request.Unbatched = unbatched
 	var reply protocol.ReleaseReply
-	err = transport.ErrInterrupted // remains if a client hook panics
+	err = errGoexit
 	defer func() { stop, err = l.endReleaseAttempt(ctx, a, reply, err) }()
 	reply, err = l.claim.Release(ctx, request)
 	return false, err
@@ -267,11 +266,11 @@ func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
 	for _, sibling := range siblings {
 		sibling.lose(errReleasedByOther)
 	}
-	for _, sibling := range siblings {
-		sibling.claim.UndoLate(ctx)
+	for _, sibling := range siblings { // only now that all of them have ended
+		sibling.claim.UndoLate(ctx, l.minHoldArg())
 	}
 	if orphaned {
-		l.claim.Undo(ctx)
+		l.claim.Undo(ctx, cleanup.ReleaseFailed)
 	}
 	if errors.Is(err, ErrNotHeld) && !isRevoked(err) {
 		l.explainLoss()
@@ -308,10 +307,10 @@ const cleanupGrace = 20 * time.Millisecond
 // such as requests to the slower servers of a quorum. It does so only if ctx
 // has ended, since the process may then be about to exit.
 func (l *Lock) awaitCleanup(ctx context.Context) {
-	if ctx.Err() == nil || !l.lk.pending.Has(l.spec.Token.Text) {
+	if ctx.Err() == nil {
 		return
 	}
 	limit, cancel := context.WithTimeout(context.Background(), cleanupGrace)
 	defer cancel()
-	_ = l.lk.pending.Wait(limit, l.spec.Token.Text) // the rest runs in the background
+	l.lk.awaitToken(limit, l.spec.Token.Text)
 }

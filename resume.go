@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/lease"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -71,7 +72,7 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 		}
 		l.apply(onDetach, nil)
 		if a.opts.newToken {
-			a.claim.Undo(ctx) // only this call knows the new token
+			a.claim.Undo(ctx, cleanup.CallerLeft) // only this call knows the new token
 		}
 	}()
 	if a.lk.handles.Any(token, (*Lock).mayRelease) {
@@ -122,5 +123,5 @@ func (a *acquisition) releaseRevoked(ctx context.Context, token string) {
 	}
 	claim := a.lk.backend.Claim(protocol.Spec{Keys: a.Keys, Token: protocol.NewToken(token), TTL: a.TTL})
 	claim.Adopt()
-	claim.Undo(ctx)
+	claim.Undo(ctx, cleanup.Revoked)
 }

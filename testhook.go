@@ -53,7 +53,7 @@ func (lk *hookedLocker) Tokens() (tokens []string) {
 func (lk *hookedLocker) Settle(token string, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	_ = lk.pending.Wait(ctx, token) // a server may be down
+	(*Locker)(lk).awaitToken(ctx, token) // a server may be down
 }
 
 // RenewsFor implements [testhook.Locker].

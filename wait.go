@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -60,7 +61,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 		case interrupted && lock != nil:
 			lock.drop(ctx)
 		case interrupted:
-			a.claim.Undo(ctx)
+			a.claim.Undo(ctx, cleanup.CallerLeft)
 		}
 	}()
 	return a.waitLoop(ctx, requestCtx)
@@ -128,7 +129,7 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 		// allocates, so a free lock does without it.
 		var g *waitq.Grant
 		request.Wake = a.waiter.Wake()
-		request.Enough = func() bool {
+		request.GrantArrived = func() bool {
 			g = a.lk.queues.Take(&a.waiter)
 			return g != nil
 		}

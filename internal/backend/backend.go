@@ -8,6 +8,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -32,8 +33,13 @@ type Backend interface {
 	// NodeFor returns the server that pushes grants for key, and a client to
 	// subscribe there, or nil if there is none. It does not block.
 	NodeFor(key string) (addr string, on transport.Subscriber)
-	// Pushed handles a grant to a token that is no longer waiting.
+	// Pushed handles a grant to a token that is not waiting. It gives the lock
+	// back if the token was withdrawn or released.
 	Pushed(token string)
+	// Await waits for the background work of one token, or until ctx ends.
+	Await(ctx context.Context, token string)
+	// Drain waits for the background work that has begun, or returns ctx.Err().
+	Drain(ctx context.Context) error
 }
 
 // A Claim sends the requests of one token for one name, and tracks the locks
@@ -51,38 +57,28 @@ type Claim interface {
 	Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error)
 	Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error)
 
-	// Granted records that the lock was acquired with the given fence at the
-	// given server time, which is in microseconds, or 0 if unknown. Late
-	// requests are harmless until the release.
-	Granted(fence, server int64)
 	// Adopt records that the lock was acquired elsewhere.
 	Adopt()
-	// Offer records that a request is about to carry the claim's ticket, whose
-	// grant would be pushed to inbox.
-	Offer(inbox string)
-	// MayGet records an unanswered call that may give the lock to the claim.
-	MayGet(c *transport.Call)
-
 	// Abandon ends the claim and leaves the lock for another process to resume.
 	Abandon()
 	// Undo ends the claim and releases, in the background, whatever it has or may
 	// still get. It may be called more than once.
-	Undo(ctx context.Context)
+	Undo(ctx context.Context, why cleanup.Reason)
 	// UndoLate cleans up after the claim's late requests, once another claim with
-	// the same token has released the lock.
-	UndoLate(ctx context.Context)
+	// the same token has released the lock with the given minimum hold.
+	UndoLate(ctx context.Context, kept protocol.MinHold)
 }
 
 // An AcquireAttempt describes one request to acquire a lock.
 type AcquireAttempt struct {
 	protocol.Registration
 	Unbatched bool // use a round trip of its own
-	Brief     bool // the caller does not wait for the lock
+	NoWait    bool // the caller does not wait for the lock
 
-	// If set, Enough is called after each receive from Wake, and reports whether a
-	// grant has made the reply unnecessary.
-	Wake   <-chan struct{}
-	Enough func() bool
+	// If set, GrantArrived is called after each receive from Wake, and reports
+	// whether a grant has made the reply unnecessary.
+	Wake         <-chan struct{}
+	GrantArrived func() bool
 }
 
 // A ReleaseStarter is a Claim that can release without occupying a goroutine.

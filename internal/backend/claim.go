@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock/internal/cleanup"
@@ -20,14 +19,18 @@ type singleClaim struct {
 	protocol.Spec
 
 	mu sync.Mutex
+	// State tracks only the requests that were unanswered or overtaken.
 	cleanup.State
-	held     bool             // granted and not yet released
-	freed    bool             // released
-	ticketed bool             // a ticket was sent
-	inbox    string           // named by the last ticket; empty if none can be queued
-	earlier  []string         // named by earlier tickets, which may be queued too
-	kept     protocol.MinHold // of the release
-	leased   time.Duration    // the TTL at release; Spec.TTL is part of the ticket and cannot change
+	late    bool     // there has been such a request
+	present bool     // the token may have a lock or ticket that it knows of
+	queued  bool     // Redis has reported its ticket as queued
+	inbox   string   // named by the last ticket; empty if none can be queued
+	earlier []string // named by earlier tickets, which may be queued too
+
+	releasing bool             // a release has been attempted
+	kept      protocol.MinHold // of the release
+	leased    time.Duration    // the TTL at release; Spec.TTL is part of the ticket and cannot change
+
 	// ended is the context for cleanup. It is set once the claim is released or
 	// undone, after which anything that it gets is given back.
 	ended context.Context
@@ -35,7 +38,7 @@ type singleClaim struct {
 
 func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol.AcquireReply, err error) {
 	if a.Ticket != "" {
-		c.Offer(a.Inbox)
+		c.ticketSent(a.Inbox)
 	}
 	args := protocol.AcquireArgs{
 		Token: c.Token, Value: c.Value(), TTL: c.TTL, Limit: c.Limit,
@@ -43,25 +46,21 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 	}
 	request := args.Request(c.s.cfg, c.s.replyTimeout(c.TTL), &c.Keys)
 	request.Unbatched = a.Unbatched
-	var call *transport.Call
-	defer func() {
-		if call == nil { // a client hook panicked
-			c.MayGet(interrupted(request))
-		} else if transport.MaybeExecuted(err) {
-			c.MayGet(call)
-		}
-	}()
-	var reply string
-	call, reply, err = c.s.conn.SendUnless(ctx, request, a.Wake, a.Enough)
+	call, reply, err := c.s.conn.SendUnless(ctx, request, a.Wake, a.GrantArrived)
 	if errors.Is(err, transport.ErrAbandoned) {
-		c.MayGet(call)
+		c.trackUnanswered(call)
 		return protocol.AcquireReply{Overtaken: true}, nil
 	}
 	if err == nil {
 		r, err = protocol.ParseAcquire(reply)
 	}
 	r.Sent = call.Sent
+	c.mu.Lock()
+	c.present, c.queued = c.present || r.Acquired, c.queued || r.Queued
+	c.mu.Unlock()
 	switch {
+	case transport.MaybeExecuted(err):
+		c.trackUnanswered(call)
 	case errors.Is(err, transport.ErrNotReplicated):
 		c.releaseUnreplicated(ctx)
 	case r.Acquired && lease.From(r.Sent, c.TTL).Remaining(time.Now()) <= 0:
@@ -75,41 +74,45 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 func (c *singleClaim) releaseUnreplicated(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, cleanup.AttemptTimeout)
 	defer cancel()
+	c.mu.Lock()
 	args := protocol.ReleaseArgs{Token: c.Token, Ticket: c.ticketText()}
-	_, _, err := c.s.conn.Send(bounded, args.Request(c.s.cfg, cleanup.AttemptTimeout, &c.Keys))
-	if err == nil {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.MayExist = true
-}
-
-// ticketText returns the ticket that may be queued, or "".
-func (c *singleClaim) ticketText() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.inbox == "" {
-		return ""
-	}
-	return c.TicketFor(c.inbox).Text(c.s.cfg.Prefix, &c.Keys, c.Token)
-}
-
-func (c *singleClaim) MayGet(call *transport.Call) {
-	var inFlight []*transport.Call
-	c.mu.Lock()
-	c.Track(call)
-	if c.ended != nil {
-		inFlight = c.cleanUpOrDefer()
-	}
 	c.mu.Unlock()
-	c.cleanUpAfter(inFlight)
+	if _, _, err := c.s.conn.Send(bounded, args.Request(c.s.cfg, cleanup.AttemptTimeout, &c.Keys)); err != nil {
+		c.Adopt()
+	}
 }
 
-func (c *singleClaim) Offer(inbox string) {
+// ticketText returns the ticket that may be queued, or "". c.mu must be held.
+func (c *singleClaim) ticketText() string {
+	return c.ticketFor(c.inbox).Text(c.s.cfg.Prefix, &c.Keys, c.Token)
+}
+
+func (c *singleClaim) ticketFor(inbox string) *protocol.Ticket {
+	if inbox == "" {
+		return nil
+	}
+	return c.TicketFor(inbox)
+}
+
+// trackUnanswered records a call that may yet give the claim a lock or ticket.
+func (c *singleClaim) trackUnanswered(call *transport.Call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ticketed = true
+	if !c.releasing { // a release covers only what had ended before it
+		c.Update()
+	}
+	c.late, c.Calls = true, append(c.Calls, call)
+	if c.ended != nil {
+		c.cleanUp(cleanup.LateRequest)
+	}
+}
+
+// ticketSent records that a request is about to carry the claim's ticket, whose
+// grant would be pushed to inbox.
+func (c *singleClaim) ticketSent(inbox string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.present = true
 	if inbox == protocol.NoInbox {
 		return
 	}
@@ -119,23 +122,10 @@ func (c *singleClaim) Offer(inbox string) {
 	c.inbox = inbox
 }
 
-func (c *singleClaim) Granted(fence, server int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.held = true
-	if len(c.Calls) > 0 {
-		c.Grant = cleanup.Grant{Fence: fence, Server: server, Arrival: time.Now()}
-		c.Update()
-	}
-	if c.Settled() { // no ticket can be queued any longer
-		c.ticketed, c.inbox = false, ""
-	}
-}
-
 func (c *singleClaim) Adopt() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held = true
+	c.present = true
 }
 
 func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.ExtendReply, err error) {
@@ -151,7 +141,7 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.E
 		r, err = protocol.ParseExtend(reply)
 	}
 	if a.From != "" && transport.MaybeExecuted(err) {
-		c.MayGet(call)
+		c.trackUnanswered(call)
 	}
 	if a.Adopt && r.Held {
 		c.Metadata, c.Keys.Shared = r.Metadata, r.Shared // no Lock reads them yet
@@ -160,84 +150,56 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.E
 	return r, err
 }
 
-// cleanUpOrDefer calls cleanUp, unless the lock was released with calls still in
-// flight. It then returns those calls for cleanUpAfter, since their replies
-// usually show that no cleanup is needed. c.mu must be held.
-func (c *singleClaim) cleanUpOrDefer() (inFlight []*transport.Call) {
-	if c.freed && c.InFlight() {
-		return slices.Clone(c.Calls)
-	}
-	c.cleanUp()
-	return nil
-}
-
-// cleanUpAfter calls cleanUp when all calls are done, if there are any.
-func (c *singleClaim) cleanUpAfter(calls []*transport.Call) {
-	if len(calls) == 0 {
-		return
-	}
-	c.s.pending.Begin(c.Token.Text)
-	whenAllDone(calls, func() {
-		defer c.s.pending.End(c.Token.Text)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.cleanUp()
-	})
-}
-
 // Abandon does nothing, because this claim sends no requests on its own.
 func (c *singleClaim) Abandon() {}
 
-func (c *singleClaim) Undo(ctx context.Context) {
+func (c *singleClaim) Undo(ctx context.Context, why cleanup.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ended, c.Ending = ctx, true
-	c.MayExist = c.MayExist || c.held || c.ticketed
-	c.held = false
-	c.cleanUp()
+	c.ended, c.MayExist = ctx, c.MayExist || c.present
+	c.cleanUp(why)
 }
 
-func (c *singleClaim) UndoLate(ctx context.Context) { c.released(ctx, false) }
+func (c *singleClaim) UndoLate(ctx context.Context, kept protocol.MinHold) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.kept, c.releasing = kept, true
+	c.released(ctx)
+}
+
+// released ends a claim whose lock is gone.
+//
+// A waiter sends an attempt, gets the lock by push, and releases it. If the
+// attempt runs only now, it takes the lock again with no owner. A lock that ends
+// without a release gets no such cleanup, because another process may have
+// resumed its token. c.mu must be held.
+func (c *singleClaim) released(ctx context.Context) {
+	c.ended, c.present = ctx, false
+	c.cleanUp(cleanup.LateRequest)
+}
 
 // cleanUp gives the cleaner one task per ticket. c.mu must be held.
-func (c *singleClaim) cleanUp() {
-	c.Update()
+func (c *singleClaim) cleanUp(why cleanup.Reason) {
+	state := c.Take()
+	if c.inbox != "" && (c.queued || c.late || c.present) {
+		c.s.ended.add(c.Spec, c.kept)
+	}
 	for _, inbox := range c.earlier {
-		c.addTask(inbox, cleanup.State{MayExist: true, Lost: c.Lost, Calls: slices.Clone(c.Calls)})
+		c.addTask(why, inbox, cleanup.State{MayExist: true, Lost: state.Lost, Calls: slices.Clone(state.Calls)})
 	}
 	c.earlier = nil
-	if c.Clean() {
-		return
+	if !state.Clean() {
+		c.addTask(why, c.inbox, state)
 	}
-	c.addTask(c.inbox, c.State)
-	c.State = cleanup.State{Grant: c.Grant, Ending: true}
 }
 
-func (c *singleClaim) addTask(inbox string, state cleanup.State) {
-	task := &cleanup.Task{Ctx: c.ended, Keys: c.Keys, Token: c.Token, TTL: max(c.TTL, c.leased), Kept: c.kept, State: state}
-	if inbox != "" {
-		task.Ticket = c.TicketFor(inbox)
+func (c *singleClaim) addTask(why cleanup.Reason, inbox string, state cleanup.State) {
+	task := &cleanup.Task{
+		Ctx: c.ended, Reason: why, Keys: c.Keys, Token: c.Token,
+		TTL: max(c.TTL, c.leased), Ticket: c.ticketFor(inbox), Kept: c.kept, State: state,
+	}
+	if c.releasing && !state.MayExist && len(state.Calls) > 0 { // a release has just been sent
+		task.Due = time.Now().Add(cleanup.AttemptTimeout)
 	}
 	c.s.cleaner.Add(task)
-}
-
-// whenAllDone calls f as soon as all calls are done.
-func whenAllDone(calls []*transport.Call, f func()) {
-	var left atomic.Int32
-	left.Store(int32(len(calls)))
-	for _, c := range calls {
-		c.WhenDone(func() {
-			if left.Add(-1) == 0 {
-				f()
-			}
-		})
-	}
-}
-
-// interrupted returns a finished call for a request that a panic cut short.
-// Either it has been executed or it never will be.
-func interrupted(r transport.Request) *transport.Call {
-	c := transport.NewCall(context.Background(), r)
-	c.Err = transport.ErrInterrupted
-	return c
 }

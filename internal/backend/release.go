@@ -8,14 +8,7 @@ import (
 )
 
 func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error) {
-	request := c.beginRelease(a)
-	var call *transport.Call
-	defer func() {
-		if call == nil && a.Next.To != nil { // a client hook panicked
-			a.Next.To.MayGet(interrupted(request))
-		}
-	}()
-	call, reply, err := c.s.conn.Send(ctx, request)
+	call, reply, err := c.s.conn.Send(ctx, c.beginRelease(a))
 	return c.endRelease(ctx, a.Next.To, call, reply, err)
 }
 
@@ -29,17 +22,16 @@ func (c *singleClaim) StartRelease(ctx context.Context, a ReleaseAttempt, done f
 
 // beginRelease records an attempt to release and returns its request.
 func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
+	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
 	c.mu.Lock()
-	c.kept, c.leased = a.Kept, a.TTL
-	// The release frees whatever earlier requests have left, except a ticket.
-	c.Update()
-	c.MayExist = c.MayExist && c.inbox != ""
-	c.Ending = true
+	c.releasing, c.kept, c.leased = true, a.Kept, a.TTL
+	if c.Update(); c.MayExist { // then no second release is needed
+		args.Ticket = c.ticketText()
+	}
 	c.mu.Unlock()
 
-	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
 	if a.Next.To != nil {
-		a.Next.To.Offer(a.Next.Inbox)
+		a.Next.To.(*singleClaim).ticketSent(a.Next.Inbox)
 		args.TTL = a.Next.TTL
 		args.Enqueue = a.Next.Inbox != protocol.NoInbox
 	}
@@ -54,28 +46,19 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 		r, err = protocol.ParseRelease(reply)
 	}
 	r.Sent = call.Sent
-	switch {
-	case err == nil:
-		c.released(ctx, r.Found)
-	case successor != nil && transport.MaybeExecuted(err):
-		successor.MayGet(call)
+	if err == nil {
+		c.mu.Lock()
+		c.MayExist = c.MayExist && c.inbox != "" && call.FellBack() // it missed the queue
+		c.released(ctx)
+		c.mu.Unlock()
+	}
+	switch next, ok := successor.(*singleClaim); {
+	case ok && transport.MaybeExecuted(err):
+		next.trackUnanswered(call)
+	case ok && r.Next == protocol.NextQueued:
+		next.mu.Lock()
+		next.queued = true
+		next.mu.Unlock()
 	}
 	return r, err
-}
-
-// released cleans up after acquire requests that the grant overtook. If one
-// runs after the release, it takes the lock or joins the queue with a token
-// that has no owner. A lock that ends without a release gets no such cleanup,
-// because another process may have resumed its token.
-//
-// If found is false, the lock may have been lost, and a late request may have
-// queued a ticket before the release.
-func (c *singleClaim) released(ctx context.Context, found bool) {
-	c.mu.Lock()
-	c.held, c.freed, c.ended = false, true, ctx
-	c.Ending = true // another claim may have sent the release
-	c.MayExist = c.MayExist || !found && c.inbox != ""
-	inFlight := c.cleanUpOrDefer()
-	c.mu.Unlock()
-	c.cleanUpAfter(inFlight)
 }

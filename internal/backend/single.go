@@ -15,8 +15,8 @@ import (
 type Single struct {
 	conn           transport.Conn
 	cfg            *protocol.Config
-	pending        *cleanup.Pending
 	cleaner        *cleanup.Cleaner
+	ended          endedTickets
 	replicaTimeout time.Duration
 }
 
@@ -24,7 +24,7 @@ type Single struct {
 // the time that requests wait for their reply.
 func NewSingle(engine transport.Engine, cfg *protocol.Config, replicaTimeout time.Duration, hooks cleanup.Hooks) *Single {
 	conn := transport.NewConn(engine)
-	return &Single{conn: conn, cfg: cfg, pending: hooks.Pending, cleaner: cleanup.New(conn, cfg, hooks), replicaTimeout: replicaTimeout}
+	return &Single{conn: conn, cfg: cfg, cleaner: cleanup.New(conn, cfg, hooks), replicaTimeout: replicaTimeout}
 }
 
 // Claim implements [Backend].
@@ -74,8 +74,11 @@ func (s *Single) NodeFor(key string) (addr string, on transport.Subscriber) {
 	return s.conn.NodeFor(key)
 }
 
-// Pushed implements [Backend].
-func (s *Single) Pushed(token string) { s.cleaner.Pushed(token) }
+// Await implements [Backend].
+func (s *Single) Await(ctx context.Context, token string) { _ = s.cleaner.Pending.Wait(ctx, token) }
+
+// Drain implements [Backend].
+func (s *Single) Drain(ctx context.Context) error { return s.cleaner.Pending.Drain(ctx) }
 
 const (
 	minReplyTimeout = time.Second

@@ -1,64 +1,50 @@
-// Package cleanup releases orphaned locks and tickets in the background.
 package cleanup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
 
-const (
-	// maxActiveBatches limits the round trips in flight to one server. They
-	// bypass the Locker's pipeline, so cleanup never delays a renewal.
-	maxActiveBatches = 2
-	// overdueAfter is when a batch stops counting as active. Its connection may
-	// be stuck while others work.
-	overdueAfter = 250 * time.Millisecond
-	// maxBatches includes overdue batches. It bounds the connections and
-	// goroutines that a silent server can tie up.
-	maxBatches = 4
-	// forgetAfter is when a batch stops counting at all. A client without
-	// timeouts may never give up on a dead connection.
-	forgetAfter = 6 * time.Second
-	// connectTimeout limits the wait for a connection.
-	connectTimeout = 5 * time.Second
-	// Batches are large so that the backlog of an outage clears quickly. That
-	// does not block Redis, which reads about 16 KiB from a connection at a
-	// time and serves other clients in between.
-	maxBatchSize  = 1024
-	maxBatchBytes = 256 << 10
-	// maxPause caps the backoff after a failure.
-	maxPause = time.Second
-)
-
-// A Cleaner runs the cleanup tasks of a Locker. Each server has its own worker,
-// so a silent cluster node does not delay the others. An idle Cleaner has no
+// A Cleaner runs the tasks for one Redis. It decides when to send; batching and
+// backoff are left to the transport's background pipeline. An idle Cleaner has no
 // goroutines or timers.
 type Cleaner struct {
+	// Pending counts a task until Redis has answered a release that was sent
+	// after the task's Calls ended. Repeats for a Lost request do not count.
+	Pending Pending
+
 	conn  transport.Conn
 	cfg   *protocol.Config
 	hooks Hooks
 
-	mu      sync.Mutex
-	byToken map[string]*Task
-	workers map[string]*worker // by address, as returned by NodeFor
+	mu    sync.Mutex
+	due   deadline.Heap[*Task]
+	timer *time.Timer
 }
 
-// Hooks receive the results of cleanup. Each may be nil.
+// Hooks report the progress of a task. Each may be nil. They are called without
+// a mutex, and must not block.
 type Hooks struct {
-	// Pending counts the tasks that Redis has yet to confirm.
-	Pending *Pending
-	// Undone is called when an orphaned lock was found and released.
-	Undone func(ctx context.Context, key, token string)
-	// Freed is called when a lock is probably free.
-	Freed func(key string)
-	// Ended is called, with the Cleaner's mutex held, when Redis no longer has
-	// the token.
-	Ended func(token string)
+	Started func(*Task) // its first release is about to be sent
+	Undone  func(*Task) // it has found and released a lock
+	Freed   func(*Task) // the lock is probably free
+	Settled func(*Task) // the server no longer has the token
+}
+
+// report calls hook if it is set and the event has happened.
+func (t *Task) report(hook func(*Task), happened bool) {
+	if happened && hook != nil {
+		hook(t)
+	}
 }
 
 // New returns a Cleaner that sends its requests over conn.
@@ -66,135 +52,190 @@ func New(conn transport.Conn, cfg *protocol.Config, hooks Hooks) *Cleaner {
 	return &Cleaner{conn: conn, cfg: cfg, hooks: hooks}
 }
 
-// Add starts t, or merges it into the running task for the same token.
+// Add starts t, unless its State is clean. It does not block.
+//
+// The first attempt does not wait for t's Calls, because a request can take
+// effect and then find its connection stuck. The series starts again when they
+// end.
 func (c *Cleaner) Add(t *Task) {
-	t, calls := c.register(t)
-	if len(calls) == 0 {
+	if t.Clean() {
 		return
-	}
-	ended := func() { c.callEnded(t) }
-	for _, call := range calls {
-		call.WhenDone(ended)
-	}
-}
-
-// register schedules t. It returns the task that now covers the token, and t's
-// calls in flight.
-func (c *Cleaner) register(t *Task) (task *Task, calls []*transport.Call) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := time.Now()
-	due := t.Due
-	if due.Before(now) {
-		due = now
 	}
 	t.Ctx = context.WithoutCancel(t.Ctx)
-	t.next.Value, t.pause = t, minPause
-	t.giveUpAt = now.Add(Window + t.lifetime(c.cfg))
-	t.Update()
-	if t.Clean() {
-		return t, nil
+	t.live, t.cancel = context.WithCancel(t.Ctx)
+	t.next.Value = t
+	calls := slices.Clone(t.Calls)
+	c.mu.Lock()
+	c.start(t, t.Due)
+	c.mu.Unlock()
+	for _, call := range calls {
+		call.WhenDone(func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if !t.done && !t.InFlight() {
+				c.start(t, time.Time{})
+			}
+		})
 	}
-	calls = slices.Clone(t.Calls)
-	if known := c.byToken[t.Token.Text]; known != nil && known.merge(t) {
-		t = known
-	} else {
-		if c.byToken == nil {
-			c.byToken = make(map[string]*Task)
-		}
-		c.byToken[t.Token.Text] = t
-	}
-	c.setPending(t, true)
-	c.schedule(t, due).advance(now)
-	return t, calls
 }
 
-// callEnded schedules an attempt once the last of t's calls has ended.
-func (c *Cleaner) callEnded(t *Task) {
+// start begins a series of attempts. c.mu must be held.
+func (c *Cleaner) start(t *Task, due time.Time) {
+	t.restart(c.cfg, time.Now())
+	c.setPending(t, true)
+	c.schedule(t, due)
+}
+
+// schedule sets the time at which run next looks at t. c.mu must be held.
+func (c *Cleaner) schedule(t *Task, due time.Time) {
+	c.due.Schedule(&t.next, due)
+	c.setTimer()
+}
+
+// setTimer makes the timer fire for the first task. c.mu must be held.
+func (c *Cleaner) setTimer() {
+	switch {
+	case c.due.Len() == 0:
+		c.timer.Stop()
+	case c.timer == nil:
+		c.timer = time.AfterFunc(time.Until(c.due.First().Due()), c.run)
+	default:
+		c.timer.Reset(time.Until(c.due.First().Due()))
+	}
+}
+
+// run sends an attempt for each task that is due.
+func (c *Cleaner) run() {
+	for _, a := range c.takeDue(time.Now()) {
+		t := a.task
+		t.report(c.hooks.Started, a.first)
+		a.call = c.conn.Start(t.live, t.request(c.cfg))
+		c.mu.Lock()
+		t.latest = a.call
+		c.mu.Unlock()
+		a.call.WhenDone(func() { c.conclude(a) })
+	}
+}
+
+// An attempt is one release of a task.
+type attempt struct {
+	task     *Task
+	call     *transport.Call
+	first    bool
+	inFlight int // len(task.Calls) when it began
+}
+
+// takeDue returns the attempts to send now, and schedules their repetition.
+func (c *Cleaner) takeDue(now time.Time) (attempts []attempt) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t.done || t.InFlight() {
-		return
-	}
-	t.Update()
-	if t.Clean() {
-		c.finish(t)
-		return
-	}
-	t.invalidate()
-	c.setPending(t, true)
-	t.windowStart, t.pause = time.Time{}, minPause
-	now := time.Now()
-	c.schedule(t, now).advance(now)
-}
-
-// Pushed handles a grant that has no waiter. If token has a task, the lock is
-// released at once.
-func (c *Cleaner) Pushed(token string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	t := c.byToken[token]
-	if t == nil {
-		return
-	}
-	t.MayExist = true
-	t.invalidate()
-	c.setPending(t, true)
-	now := time.Now()
-	c.schedule(t, now).advance(now)
-}
-
-// schedule queues t to run no later than due, and returns the worker of the
-// server that currently owns its key.
-func (c *Cleaner) schedule(t *Task, due time.Time) *worker {
-	server, _ := c.conn.NodeFor(t.Keys.Lock)
-	w := c.workers[server]
-	if w == nil {
-		if c.workers == nil {
-			c.workers = make(map[string]*worker)
+	for c.due.Len() > 0 && !c.due.First().Due().After(now) {
+		t := c.due.Pop()
+		calls := len(t.Calls)
+		if t.Update(); len(t.Calls) < calls {
+			t.restart(c.cfg, now)
 		}
-		w = &worker{cleaner: c, server: server}
-		c.workers[server] = w
+		if t.Clean() || t.latest != nil && t.expired(now) {
+			c.retire(t)
+			continue
+		}
+		c.due.Schedule(&t.next, now.Add(AttemptTimeout))
+		if t.latest == nil || !t.latest.Queued() {
+			t.attempts++
+			attempts = append(attempts, attempt{task: t, first: t.attempts == 1, inFlight: len(t.Calls)})
+		}
 	}
-	if t.next.Heap() != &w.queue || due.Before(t.next.Due()) {
-		w.queue.Schedule(&t.next, due)
-	}
-	return w
+	c.setTimer()
+	return attempts
 }
 
-// setPending sets whether t counts in Hooks.Pending. It stops counting once an
-// attempt has succeeded with no other request in flight, even if it goes on to
-// check for lost requests as a precaution.
+// conclude applies and reports the outcome of an attempt.
+func (c *Cleaner) conclude(a attempt) {
+	t, err := a.task, a.call.Err
+	var r protocol.ReleaseReply
+	if err == nil {
+		r, err = protocol.ParseRelease(a.call.Reply)
+	}
+	found := r.Found && !r.Repeated || r.Revoked
+	t.report(c.hooks.Undone, found) // before Drain can return
+	c.mu.Lock()
+	// The reply says nothing about a request that ended after the attempt began.
+	// While a slot migrates, a release with fewer keys leaves the ticket.
+	cleared := err == nil && a.inFlight == len(t.Calls) && (t.Ticket == nil || !a.call.FellBack())
+	settled := cleared && t.Settled()
+	freed := found || err == nil && !a.first && t.pending // an earlier reply may be lost
+	c.advance(a, cleared, err)
+	c.mu.Unlock()
+	t.report(c.hooks.Freed, freed)
+	t.report(c.hooks.Settled, settled)
+}
+
+// advance ends or reschedules a task after an attempt. c.mu must be held.
+func (c *Cleaner) advance(a attempt, cleared bool, err error) {
+	t, now := a.task, time.Now()
+	if t.done {
+		return
+	}
+	if cleared {
+		t.MayExist = false
+		c.setPending(t, len(t.Calls) > 0)
+	}
+	if err == nil || transport.MaybeExecuted(err) {
+		t.OnWrite() // a mock of the client writes nothing
+	}
+	superseded := t.latest != a.call
+	if !superseded {
+		t.latest = nil
+	}
+	switch {
+	case t.Clean(), isPermanent(err):
+		t.Calls = nil
+		c.retire(t)
+	case superseded:
+	case t.expired(now):
+		c.retire(t)
+	default:
+		pause := min(t.pause, t.giveUp.Sub(now))
+		if t.pause = min(2*t.pause, Window); !cleared { // Redis may recover at any time
+			pause = min(pause, AttemptTimeout)
+		}
+		c.schedule(t, now.Add(pause))
+	}
+}
+
+// retire ends a series of attempts. That ends the task too, unless one of its
+// Calls will start another series. c.mu must be held.
+func (c *Cleaner) retire(t *Task) {
+	t.next.Remove()
+	c.setTimer()
+	if len(t.Calls) == 0 {
+		t.done = true
+		t.cancel()
+		c.setPending(t, false)
+	}
+}
+
+// setPending sets whether t counts in c.Pending. c.mu must be held.
 func (c *Cleaner) setPending(t *Task, pending bool) {
 	switch {
 	case pending && !t.pending:
-		c.hooks.Pending.Begin(t.Token.Text)
+		c.Pending.Begin(t.Token.Text)
 	case !pending && t.pending:
-		c.hooks.Pending.End(t.Token.Text)
+		c.Pending.End(t.Token.Text)
 	}
 	t.pending = pending
 }
 
-func (c *Cleaner) finish(t *Task) {
-	t.done = true
-	c.setPending(t, false)
-	t.next.Remove()
-	if c.byToken[t.Token.Text] == t {
-		delete(c.byToken, t.Token.Text)
-	}
+// isPermanent reports whether retrying is pointless because the client is
+// closed or the keys hold foreign data. Other errors, including MISCONF, OOM
+// and NOPERM, can clear at any moment.
+func isPermanent(err error) bool {
+	return errors.Is(err, redis.ErrClosed) || transport.HasState(err, "WRONGTYPE")
 }
 
-// retire stops retrying t. If it has calls in flight, callEnded resumes it.
-func (c *Cleaner) retire(t *Task) {
-	t.next.Remove()
-	if !t.InFlight() {
-		c.finish(t)
-	}
-}
-
-// Len returns the number of unfinished tasks and of servers with a worker.
-func (c *Cleaner) Len() (tasks, servers int) {
+// Len returns the number of tasks that have an attempt scheduled or in flight.
+func (c *Cleaner) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.byToken), len(c.workers)
+	return c.due.Len()
 }

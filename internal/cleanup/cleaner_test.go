@@ -2,7 +2,7 @@ package cleanup
 
 import (
 	"fmt"
-	"sync/atomic"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,9 +22,8 @@ func newTestCleaner(r *fakeredis.Redis) *Cleaner {
 
 func (c *Cleaner) requireIdle(t *testing.T) {
 	t.Helper()
-	tasks, servers := c.Len()
-	require.Zero(t, tasks)
-	require.Zero(t, servers)
+	require.Zero(t, c.Len())
+	require.Empty(t, c.Pending.tokens)
 }
 
 func orphan(t *testing.T, name string) *Task {
@@ -38,13 +37,13 @@ func TestAttemptsAreBatched(t *testing.T) {
 	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
 		c := newTestCleaner(r)
 		r.SetRTT(100 * time.Millisecond)
-		for i := range 2*maxActiveBatches*maxBatchSize + maxActiveBatches {
+		for i := range 4000 {
 			task := orphan(t, fmt.Sprint("n", i))
 			require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
 			c.Add(task)
 		}
 		synctest.Wait()
-		require.Equal(t, maxActiveBatches, fakeredis.CleanupGoroutines())
+		require.Equal(t, transport.Trips, fakeredis.CleanupGoroutines())
 		time.Sleep(3 * time.Second) // unbatched, this would take over 200 s
 		require.Empty(t, r.LockKeys())
 		synctest.Wait()
@@ -52,127 +51,72 @@ func TestAttemptsAreBatched(t *testing.T) {
 	})
 }
 
-func TestTasksOfOneTokenAreMerged(t *testing.T) {
-	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
-		c := newTestCleaner(r)
-		r.SetRTT(100 * time.Millisecond)
-		for range 100 {
-			task := orphan(t, "a")
-			task.Ticket = (&protocol.Spec{TTL: time.Second}).TicketFor("inbox")
-			c.Add(task)
-		}
-		tasks, _ := c.Len()
-		require.Equal(t, 1, tasks)
-		time.Sleep(time.Second)
-		require.LessOrEqual(t, r.Requests("release"), 1+maxActiveBatches)
-		c.requireIdle(t)
-	})
-}
-
-func TestMergeKeepsAllState(t *testing.T) {
-	now, inbox, kept := time.Now(), (&protocol.Spec{}).TicketFor("inbox"), protocol.MinHold{Least: time.Second}
-	full := func() *Task {
-		return &Task{
-			Ticket: inbox, Kept: kept, giveUpAt: now,
-			State: State{MayExist: true, Lost: true, Calls: []*transport.Call{new(transport.Call)}},
-		}
+// inFlight adds a request to task, and returns a function that makes it take the
+// lock and end with err.
+func inFlight(t *testing.T, r *fakeredis.Redis, task *Task) (end func(err error)) {
+	call := transport.NewCall(t.Context(), fakeredis.Scripts["acquire"].Request(0, nil))
+	call.WillFinish()
+	task.Track(call)
+	return func(err error) {
+		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
+		call.Finish("1 1", err)
 	}
-	for _, pair := range [][2]*Task{{full(), {}}, {{}, full()}} {
-		merged := pair[0]
-		merged.windowStart, merged.pause = now, time.Second
-		require.True(t, merged.merge(pair[1]))
-		require.Equal(t, inbox, merged.Ticket)
-		require.Equal(t, kept, merged.Kept)
-		require.Equal(t, now, merged.giveUpAt)
-		require.True(t, merged.MayExist && merged.Lost)
-		require.Len(t, merged.Calls, 1)
-		require.Zero(t, merged.windowStart, "the window restarts")
-		require.Equal(t, minPause, merged.pause)
-	}
-	require.False(t, full().merge(&Task{Ticket: (&protocol.Spec{}).TicketFor("another")}))
-	require.True(t, full().merge(&Task{Ticket: (&protocol.Spec{}).TicketFor("inbox")}))
 }
 
 // The reply to an attempt says nothing about what happened after it was sent.
 func TestStaleAttemptDoesNotFinishTask(t *testing.T) {
-	for name, notify := range map[string]func(c *Cleaner, task *Task){
-		"another task": func(c *Cleaner, task *Task) { c.Add(task) },
-		"a grant":      func(c *Cleaner, task *Task) { c.Pushed(task.Token.Text) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
-				c := newTestCleaner(r)
-				arrive := r.Net.DelayReply("release")
-				c.Add(orphan(t, "a"))
-				synctest.Wait() // the first attempt finds nothing
-				task := orphan(t, "a")
-				require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
-				r.Net.Fail("release", memnet.CutRequest, 1)
-				notify(c, task)
-				synctest.Wait()
-				arrive()
-				time.Sleep(5 * time.Second)
-				require.Empty(t, r.LockKeys())
-				c.requireIdle(t)
-			})
-		})
-	}
-}
-
-func TestMergedTaskWatchesForLateRequests(t *testing.T) {
 	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
 		c := newTestCleaner(r)
-		r.SetRTT(100 * time.Millisecond)
-		c.Add(orphan(t, "a"))
+		arrive := r.Net.DelayReply("release")
 		task := orphan(t, "a")
-		task.Lost = true
+		end := inFlight(t, r, task)
 		c.Add(task)
-		time.Sleep(Window / 2)
-		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
-		time.Sleep(Window)
+		synctest.Wait() // the first attempt finds nothing
+		r.Net.Fail("release", memnet.CutRequest, 1)
+		end(nil)
+		synctest.Wait()
+		arrive()
+		time.Sleep(5 * time.Second)
 		require.Empty(t, r.LockKeys())
 		c.requireIdle(t)
 	})
 }
 
-// movingCluster is a cluster whose slots all move at once.
-type movingCluster struct {
-	transport.Engine
-	node atomic.Int32
-}
-
-func (w *movingCluster) NodeFor(string) (string, transport.Subscriber) {
-	return fmt.Sprint(w.node.Load()), nil
-}
-
-func TestTaskFollowsSlotMigration(t *testing.T) {
-	for name, replyDelay := range map[string]time.Duration{"replied": 0, "without a reply": 2 * AttemptTimeout} {
-		t.Run(name, func(t *testing.T) {
+func TestRequestEarnsReleaseAfterItEnds(t *testing.T) {
+	for _, after := range []time.Duration{time.Millisecond, Window, 10 * Window} {
+		t.Run(after.String(), func(t *testing.T) {
 			fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
 				c := newTestCleaner(r)
-				cluster := &movingCluster{Engine: c.conn.Engine}
-				c.conn.Engine = cluster
-				arrive := r.Net.DelayReply("release")
 				task := orphan(t, "a")
-				task.Lost = true
+				end := inFlight(t, r, task)
 				c.Add(task)
-				synctest.Wait() // the first attempt finds nothing
-				cluster.node.Add(1)
-				time.Sleep(replyDelay)
-				require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
-				if replyDelay == 0 {
-					arrive()
-				}
-				time.Sleep(Window / 2)
+				time.Sleep(after)
+				end(nil)
+				synctest.Wait()
 				require.Empty(t, r.LockKeys())
-				if replyDelay > 0 {
-					arrive()
-				}
-				time.Sleep(Window)
 				c.requireIdle(t)
 			})
 		})
 	}
+}
+
+func TestUnansweredRequestIsWatchedForWindow(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		c := newTestCleaner(r)
+		task := orphan(t, "a")
+		end := inFlight(t, r, task)
+		c.Add(task)
+		time.Sleep(Window / 2)
+		end(io.EOF)
+		synctest.Wait()
+		require.Empty(t, r.LockKeys())
+		require.NoError(t, c.Pending.Drain(t.Context()))
+		time.Sleep(Window - time.Millisecond)
+		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
+		time.Sleep(2 * time.Millisecond)
+		require.Empty(t, r.LockKeys())
+		c.requireIdle(t)
+	})
 }
 
 func TestDifferentTicketsAreBothWithdrawn(t *testing.T) {
@@ -209,8 +153,7 @@ func TestTaskExpiresDuringEndlessOutage(t *testing.T) {
 		task.TTL = time.Minute
 		c.Add(task)
 		time.Sleep(time.Minute)
-		tasks, _ := c.Len()
-		require.Equal(t, 1, tasks)
+		require.Equal(t, 1, c.Len())
 		time.Sleep(Window + 5*time.Second)
 		c.requireIdle(t)
 	})

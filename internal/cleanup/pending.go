@@ -9,8 +9,7 @@ import (
 
 // Pending counts the unfinished releases and withdrawals of each token, so that
 // callers can wait for them. Call Begin for follow-up work before End for
-// its parent. The zero value is ready to use, and Begin and End do nothing
-// on a nil *Pending.
+// its parent. The zero value is ready to use.
 type Pending struct {
 	mu     sync.Mutex // no other mutex is taken while it is held
 	tokens map[string]work
@@ -23,9 +22,6 @@ type work struct {
 
 // Begin records the start of work for token.
 func (p *Pending) Begin(token string) {
-	if p == nil {
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.tokens == nil {
@@ -38,9 +34,6 @@ func (p *Pending) Begin(token string) {
 
 // End balances one call of Begin.
 func (p *Pending) End(token string) {
-	if p == nil {
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := p.tokens[token]
@@ -52,13 +45,6 @@ func (p *Pending) End(token string) {
 	if w.done != nil {
 		close(w.done)
 	}
-}
-
-// Has reports whether token has unfinished work.
-func (p *Pending) Has(token string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.tokens[token].count > 0
 }
 
 // Wait blocks until token has no unfinished work or ctx ends.
@@ -84,16 +70,12 @@ func (p *Pending) Wait(ctx context.Context, token string) error {
 // Drain blocks until the current work is done or ctx ends. It does not wait for
 // the count to reach zero, which might never happen on a busy Locker.
 func (p *Pending) Drain(ctx context.Context) error {
-	// A release can leave work for one other token: that of a successor that
-	// has given up. The second pass covers it.
-	for range 2 {
-		p.mu.Lock()
-		tokens := slices.Collect(maps.Keys(p.tokens))
-		p.mu.Unlock()
-		for _, token := range tokens {
-			if err := p.Wait(ctx, token); err != nil {
-				return err
-			}
+	p.mu.Lock()
+	tokens := slices.Collect(maps.Keys(p.tokens))
+	p.mu.Unlock()
+	for _, token := range tokens {
+		if err := p.Wait(ctx, token); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -2,10 +2,8 @@ package cleanup
 
 import (
 	"context"
-	"errors"
+	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
@@ -13,8 +11,8 @@ import (
 )
 
 const (
-	// Window is how long a task keeps checking for a request that may run late.
-	// It exceeds every default timeout of go-redis.
+	// Window is how long a task repeats its release once it has been sent. It
+	// exceeds every default timeout of go-redis.
 	Window = 15 * time.Second
 	// AttemptTimeout is how long an attempt may take before it is repeated.
 	AttemptTimeout = time.Second
@@ -22,82 +20,75 @@ const (
 	minPause = 50 * time.Millisecond
 )
 
-// A Task removes what a token may have left in Redis: a ticket, a grant, or the
-// effect of a request that got no reply.
+// A Reason says why a token needs cleanup. It appears in the log.
+type Reason string
+
+// The reasons for a task.
+const (
+	CallerLeft    Reason = "the call ended without the lock"
+	ReleaseFailed Reason = "the release failed"
+	LateRequest   Reason = "a request may have run after the release"
+	StrayGrant    Reason = "the lock was granted to a ticket that had ended"
+	Revoked       Reason = "the lock was revoked"
+	TokenReplaced Reason = "the lock has a new token"
+)
+
+// A Task removes what a token may have left on one server.
 //
-// The first attempt does not wait for requests in flight, whose connection may
-// be stuck. Another follows when they end. A request that failed may still be
-// in the socket buffer of a stalled server, so attempts then continue for
-// [Window]. Anything later expires with its TTL.
-//
-// The first five fields are immutable. Cleaner.mu guards the rest.
+// The Cleaner owns a task once it has been added. Its mutex guards State and the
+// unexported fields.
 type Task struct {
-	Ctx   context.Context // supplies values only
-	Keys  protocol.Keys
-	Token protocol.Token
-	TTL   time.Duration // of the lock
-	Due   time.Time     // of the first attempt; zero means now
-
-	Kept   protocol.MinHold // zero unless the task completes a release
+	Ctx    context.Context // supplies values only
+	Reason Reason
+	Keys   protocol.Keys
+	Token  protocol.Token
+	TTL    time.Duration    // of the lock
 	Ticket *protocol.Ticket // to withdraw, or nil
+	Kept   protocol.MinHold // of the token's release, if there was one
+	Due    time.Time        // of the first attempt, unless Calls end sooner; zero means now
 	State
-	failed  bool // an attempt got no reply and may have freed the lock
-	pending bool // see Cleaner.setPending
-	done    bool
 
-	next        deadline.Entry[*Task] // in a worker's queue while an attempt is scheduled
-	attempts    int                   // in flight and not abandoned
-	pause       time.Duration         // before the next attempt
-	version     int                   // incremented by invalidate
-	windowStart time.Time             // start of the Window; zero until an attempt is sent
-	giveUpAt    time.Time             // deadline if no attempt can be sent
+	next     deadline.Entry[*Task]
+	live     context.Context // of the attempts; drops those still queued when the task ends
+	cancel   context.CancelFunc
+	attempts int
+	latest   *transport.Call // the last attempt, until it ends
+	pause    time.Duration   // before the next attempt
+	giveUp   time.Time
+	written  atomic.Bool // an attempt was sent since restart
+	inWindow bool        // giveUp is the end of the Window
+	pending  bool        // Drain waits for the task
+	done     bool
 }
 
-// lifetime returns how long the lock or ticket can survive in Redis.
-func (t *Task) lifetime(cfg *protocol.Config) time.Duration {
-	if t.Ticket == nil {
-		return t.TTL
+// OnWrite implements [transport.WriteHook].
+func (t *Task) OnWrite() { t.written.Store(true) }
+
+// restart begins a new series of attempts. Until one is sent, the task lasts for
+// as long as the lock or ticket can, so that it outlives an outage.
+func (t *Task) restart(cfg *protocol.Config, now time.Time) {
+	lifetime := t.TTL
+	if t.Ticket != nil {
+		lifetime = max(lifetime, cfg.QueueLifetime)
 	}
-	return max(t.TTL, cfg.QueueLifetime)
+	t.pause, t.giveUp, t.inWindow = minPause, now.Add(lifetime+Window), false
+	t.written.Store(false)
 }
 
-// invalidate records that attempts in flight may have run too early.
-func (t *Task) invalidate() { t.version++ }
-
-// expired reports whether to give up on t. The Window starts only when an
-// attempt is sent, so a task outlasts an outage for as long as its lease does.
+// expired opens the Window if an attempt has been sent, and reports whether the
+// series is over.
 func (t *Task) expired(now time.Time) bool {
-	if t.windowStart.IsZero() {
-		return now.After(t.giveUpAt)
+	if !t.inWindow && t.written.Load() {
+		t.giveUp, t.inWindow = now.Add(Window), true
 	}
-	return now.Sub(t.windowStart) >= Window
+	return !now.Before(t.giveUp)
 }
 
-// merge folds another task for the same token into t. It reports false if they
-// have different tickets.
-func (t *Task) merge(other *Task) bool {
-	if t.Ticket != nil && other.Ticket != nil && *t.Ticket != *other.Ticket {
-		return false
-	}
-	if t.Ticket == nil {
-		t.Ticket = other.Ticket
-	}
-	if other.Kept.Least > 0 {
-		t.Kept = other.Kept
-	}
-	t.Calls = append(t.Calls, other.Calls...)
-	t.MayExist, t.Lost = t.MayExist || other.MayExist, t.Lost || other.Lost
-	if other.giveUpAt.After(t.giveUpAt) {
-		t.giveUpAt = other.giveUpAt
-	}
-	t.invalidate()
-	t.windowStart, t.pause = time.Time{}, minPause
-	return true
-}
-
-// isPermanent reports whether retrying is pointless because the client is
-// closed or the keys hold foreign data. Other errors, including MISCONF, OOM
-// and NOPERM, can clear at any moment.
-func isPermanent(err error) bool {
-	return errors.Is(err, redis.ErrClosed) || transport.HasState(err, "WRONGTYPE")
+// request returns the task's release. It carries no handoff, because the first
+// local waiter may have come and gone by the time it runs.
+func (t *Task) request(cfg *protocol.Config) transport.Request {
+	args := protocol.ReleaseArgs{Token: t.Token, Ticket: t.Ticket.Text(cfg.Prefix, &t.Keys, t.Token), Kept: t.Kept}
+	r := args.Request(cfg, AttemptTimeout, &t.Keys)
+	r.WriteHook, r.Background = t, true
+	return r
 }

@@ -27,6 +27,15 @@ func NewLogger(logger *slog.Logger) *Logger {
 // Silent reports whether all records are discarded.
 func (l *Logger) Silent() bool { return l.logger.Handler() == slog.DiscardHandler }
 
+// Debug logs at slog.LevelDebug. It asks the handler first, so that records that
+// nobody wants take no room in the queue.
+func (l *Logger) Debug(message string, args ...any) {
+	defer func() { _ = recover() }() // as in write
+	if l.logger.Enabled(context.Background(), slog.LevelDebug) {
+		l.log(slog.LevelDebug, message, args)
+	}
+}
+
 // Info logs at slog.LevelInfo.
 func (l *Logger) Info(message string, args ...any) { l.log(slog.LevelInfo, message, args) }
 

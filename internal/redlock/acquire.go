@@ -28,7 +28,7 @@ const (
 func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protocol.AcquireReply, err error) {
 	op := c.begin(ctx, c.TTL, c.cutoff(ctx, a))
 	defer op.end()
-	if a.Brief {
+	if a.NoWait {
 		r, err = op.try()
 	} else {
 		r, err = op.takeTurn(a.Registration)

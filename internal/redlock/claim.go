@@ -2,7 +2,6 @@ package redlock
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -53,15 +52,6 @@ func (q *Quorum) Claim(spec protocol.Spec) backend.Claim {
 	return &claim{quorum: q, Spec: spec, states: make([]nodeState, len(q.nodes))}
 }
 
-// Granted does nothing: the release deals with late requests.
-func (c *claim) Granted(_, _ int64) {}
-
-// Offer does nothing: a release carries no ticket of another token.
-func (c *claim) Offer(string) {}
-
-// MayGet does nothing, for the same reason.
-func (c *claim) MayGet(*transport.Call) {}
-
 func (c *claim) Adopt() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,38 +69,39 @@ func (c *claim) Abandon() {
 }
 
 // Undo first lets requests in flight finish, since most of them leave nothing.
-func (c *claim) Undo(ctx context.Context) {
+func (c *claim) Undo(ctx context.Context, why cleanup.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true
+	for _, n := range c.quorum.nodes {
+		c.cleanUp(ctx, why, n, earliest(c.replyBy, c.tryUntil))
+	}
+}
+
+func (c *claim) UndoLate(ctx context.Context, kept protocol.MinHold) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.kept = kept
 	for i, n := range c.quorum.nodes {
-		s := &c.states[i]
-		if s.Update(); s.Clean() {
-			continue
-		}
-		task := c.cleanupTask(ctx, n, s.State)
-		if s.InFlight() {
-			task.Due = earliest(c.replyBy, c.tryUntil)
+		c.states[i].MayExist = false // the other claim's release covers that
+		c.cleanUp(ctx, cleanup.LateRequest, n, time.Time{})
+	}
+}
+
+// cleanUp passes the claim's state on n to that node's cleaner, which waits until
+// replyBy for requests in flight. c.mu must be held.
+func (c *claim) cleanUp(ctx context.Context, why cleanup.Reason, n *node, replyBy time.Time) {
+	if s := c.states[n.index].Take(); !s.Clean() {
+		task := c.cleanupTask(ctx, n, s)
+		if task.Reason = why; len(s.Calls) > 0 {
+			task.Due = replyBy
 		}
 		n.cleaner.Add(task)
 	}
 }
 
-func (c *claim) UndoLate(ctx context.Context) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i, n := range c.quorum.nodes {
-		c.states[i].Update()
-		if late := c.states[i].State; !late.Settled() {
-			late.MayExist = false
-			n.cleaner.Add(c.cleanupTask(ctx, n, late))
-		}
-	}
-}
-
 // cleanupTask returns the task that removes s from n. c.mu must be held.
 func (c *claim) cleanupTask(ctx context.Context, n *node, s cleanup.State) *cleanup.Task {
-	s.Calls = slices.Clone(s.Calls)
 	return &cleanup.Task{Ctx: ctx, Keys: c.Keys, Token: c.Token, TTL: max(c.TTL, c.leased), Ticket: c.ticket, Kept: c.minHoldOn(n), State: s}
 }
 

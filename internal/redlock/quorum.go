@@ -33,8 +33,8 @@ type Server struct {
 // result.
 type Quorum struct {
 	cfg     protocol.Config
-	timeout time.Duration // 0 for the default
-	pending *cleanup.Pending
+	timeout time.Duration   // 0 for the default
+	pending cleanup.Pending // operations that are still collecting votes
 	log     transport.Log
 	nodes   []*node
 	runIDs  runIDs
@@ -44,7 +44,7 @@ type Quorum struct {
 // New returns the backend for a majority of servers. A zero timeout selects
 // the default node timeout. It fails if a server is listed twice.
 func New(servers []Server, cfg *protocol.Config, timeout time.Duration, hooks cleanup.Hooks, log transport.Log) (*Quorum, error) {
-	q := &Quorum{cfg: *cfg, timeout: timeout, pending: hooks.Pending, log: log}
+	q := &Quorum{cfg: *cfg, timeout: timeout, log: log}
 	q.cfg.TurnGrace = 2 * max(q.nodeTimeout(0), maxNodeTimeout) // a push and a request
 	for i, s := range servers {
 		q.nodes = append(q.nodes, &node{Server: s, quorum: q, index: i, cleaner: cleanup.New(s.Conn, &q.cfg, hooks)})

@@ -3,7 +3,6 @@ package redlock
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -21,12 +20,12 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 	op := c.begin(ctx, 0, cutoffFor(ctx))
 	defer op.end()
 	revoked := false
-	r, unanswered := op.vacate(a, func(n *node, text string) (bool, error) {
+	r := op.vacate(a, func(n *node, text string) (bool, error) {
 		reply, err := protocol.ParseRelease(text)
 		if err == nil {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.cleared(n)
+			c.states[n.index].MayExist = false // but for requests that were in flight
 			revoked = revoked || reply.Revoked
 		}
 		return reply.Found, err
@@ -49,7 +48,7 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 					<-call.Done()
 				}
 			}
-			op.sweep(r, unanswered)
+			op.sweep(r)
 		}
 	}
 	reply := protocol.ReleaseReply{Sent: op.began, Found: r.won(), Revoked: r.lost() && revoked}
@@ -110,16 +109,15 @@ func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.C
 	return true, revoked
 }
 
-// vacate closes the claim and sends its release. It also returns, by node, the
-// earlier requests that may run after the release.
-func (op *operation) vacate(a backend.ReleaseAttempt, judge judge) (r *round, unanswered []cleanup.State) {
+// vacate closes the claim and sends its release.
+func (op *operation) vacate(a backend.ReleaseAttempt, judge judge) *round {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.closed, op.kept, op.leased = true, a.Kept, a.TTL
-	for i := range op.states {
-		s := &op.states[i]
-		s.Update()
-		unanswered = append(unanswered, cleanup.State{Lost: s.Lost, Calls: slices.Clone(s.Calls)})
+	if len(op.releases) == 0 { // a reply to any attempt covers what has ended by now
+		for i := range op.states {
+			op.states[i].Update()
+		}
 	}
 	args := protocol.ReleaseArgs{Token: op.Token, Ticket: op.ticketText(), Turn: protocol.Turn{
 		More:  a.Next.To != nil && a.Next.Inbox != protocol.NoInbox,
@@ -130,7 +128,7 @@ func (op *operation) vacate(a backend.ReleaseAttempt, judge judge) (r *round, un
 		request := args.Request(&op.quorum.cfg, op.limit, &op.Keys)
 		request.WriteHook, request.Unbatched = a.WriteHook, a.Unbatched
 		return request
-	}), unanswered
+	})
 }
 
 // linger waits for nodes that are only a little slower than the majority, since
@@ -143,15 +141,16 @@ func (op *operation) linger(r *round) {
 
 // sweep starts cleanup on the nodes that did not confirm the release, and on
 // those where an earlier request may run after it.
-func (op *operation) sweep(r *round, unanswered []cleanup.State) {
+func (op *operation) sweep(r *round) {
 	r.finish()
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	for i, n := range op.quorum.nodes {
-		s := unanswered[i]
-		if s.MayExist = op.states[i].MayExist; !s.Clean() {
-			n.cleaner.Add(op.cleanupTask(op.ctx, n, s))
+		why := cleanup.LateRequest
+		if op.states[i].MayExist {
+			why = cleanup.ReleaseFailed
 		}
+		op.cleanUp(op.ctx, why, n, time.Time{})
 	}
 }
 
@@ -161,4 +160,40 @@ func (c *claim) minHoldOn(n *node) protocol.MinHold {
 	kept := c.kept
 	kept.Granted = cmp.Or(c.states[n.index].Latest, kept.Granted)
 	return kept
+}
+
+// Await implements [backend.Backend].
+func (q *Quorum) Await(ctx context.Context, token string) {
+	_ = q.pending.Wait(ctx, token)
+	for _, n := range q.nodes {
+		_ = n.cleaner.Pending.Wait(ctx, token)
+	}
+}
+
+// Drain succeeds once a majority of the nodes is clean, since what is left on the
+// others keeps nobody from the lock. They get one more attempt's time, because a
+// leftover would count if another node failed.
+func (q *Quorum) Drain(ctx context.Context) error {
+	if err := q.pending.Drain(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan error, len(q.nodes))
+	for _, n := range q.nodes {
+		go func() { results <- n.cleaner.Pending.Drain(ctx) }()
+	}
+	for clean, failed := 0, 0; clean < q.majority(); {
+		if err := <-results; err == nil {
+			clean++
+		} else if failed++; failed > q.minority() {
+			return err
+		}
+	}
+	grace, cancel := context.WithTimeout(ctx, cleanup.AttemptTimeout)
+	defer cancel()
+	for _, n := range q.nodes {
+		_ = n.cleaner.Pending.Drain(grace)
+	}
+	return nil
 }

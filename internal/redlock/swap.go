@@ -40,7 +40,7 @@ func (op *operation) removeOldToken(r *renewal) {
 	for i, v := range r.votes {
 		if r.from != "" && v.err != nil {
 			op.quorum.nodes[i].cleaner.Add(&cleanup.Task{
-				Ctx: op.ctx, Keys: op.Keys, Token: protocol.NewToken(r.from), TTL: op.ttl, State: cleanup.State{MayExist: true},
+				Ctx: op.ctx, Reason: cleanup.TokenReplaced, Keys: op.Keys, Token: protocol.NewToken(r.from), TTL: op.ttl, State: cleanup.State{MayExist: true},
 			})
 		}
 	}

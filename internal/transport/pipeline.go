@@ -136,9 +136,10 @@ func (p *pipeline) run(id int, batch []*Call) {
 		}
 	}()
 	for batch != nil {
-		p.send(batch)
 		if p.background {
-			p.backOff(batch)
+			p.sendInBackground(batch)
+		} else {
+			p.send(batch)
 		}
 		if len(batch) > 1 {
 			runtime.Gosched() // let the callers queue their next requests
@@ -147,9 +148,11 @@ func (p *pipeline) run(id int, batch []*Call) {
 	}
 }
 
-// backOff lengthens the pause between batches if every call that was sent has
-// failed, so that a backlog does not hammer a server that is down.
-func (p *pipeline) backOff(batch []*Call) {
+// sendInBackground is like send, but lengthens the pause between batches if every
+// call that was sent has failed, so that a backlog does not hammer a server that
+// is down.
+func (p *pipeline) sendInBackground(batch []*Call) {
+	p.send(batch)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -485,5 +486,112 @@ func TestUnreplicatedLockIsCleanedUp(t *testing.T) {
 		require.True(t, r.Exists("lock:a"))
 		time.Sleep(cleanupWindow)
 		require.False(t, r.Exists("lock:a"))
+	})
+}
+
+func TestCleanupLogsItsReason(t *testing.T) {
+	for reason, cause := range map[string]func(t *testing.T, r *fakeRedis, lk *redislock.Locker){
+		"the call ended without the lock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
+			r.Net.Fail(opAcquire, memnet.CutReply, transport.MaxAttempts)
+			_, err := lk.TryAcquire(t.Context(), "a", time.Hour)
+			require.Error(t, err)
+		},
+		"the release failed": func(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
+			r.FailOnce(opRelease, "MISCONF no")
+			require.Error(t, lk.WithLock(t.Context(), "a", time.Hour, func(context.Context, *redislock.Lock) error { return nil }))
+		},
+		"a request may have run after the release": func(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
+			r.Net.Fail(opAcquire, memnet.CutReply, 1)
+			require.NoError(t, r.acquireWith(lk, "a", time.Hour).Release(t.Context()))
+		},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				r.Log.Level = slog.LevelDebug
+				cause(t, r, r.locker())
+				time.Sleep(2 * cleanupWindow)
+				lines := r.Logged("DEBUG redislock: cleaning up key=lock:a")
+				require.Len(t, lines, 1)
+				require.Contains(t, lines[0], "reason="+reason)
+				require.Empty(t, r.LockKeys())
+			})
+		})
+	}
+}
+
+// One handle's lost request earns a cleanup, and another releases with a minimum
+// hold. Without its marker, as when Redis is out of memory, the token keeps the
+// name.
+func TestCleanupKeepsMinimumHoldOfSibling(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		r.Net.Fail(opAcquire, memnet.CutReply, 1)
+		first := r.acquireWith(lk, "a", time.Hour)
+		second, err := lk.Resume(t.Context(), "a", first.Token(), time.Hour, redislock.WithMinHold(time.Minute))
+		require.NoError(t, err)
+		require.NoError(t, second.Release(t.Context()))
+		require.NoError(t, r.Set("lock:a", first.Token()))
+		time.Sleep(2 * cleanupWindow)
+		require.Equal(t, keptMarker+first.Token(), r.Value("lock:a"))
+	})
+}
+
+// keepInboxOpen makes lk wait for another name until the test ends.
+func keepInboxOpen(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
+	r.acquire("other", 24*time.Hour)
+	waitFor(t.Context(), lk, "other", time.Hour)
+	synctest.Wait()
+}
+
+// A failover brings back a ticket whose cleanup has long finished.
+func TestGrantToForgottenTicketIsGivenBack(t *testing.T) {
+	for _, served := range []bool{false, true} {
+		t.Run(fmt.Sprint("served=", served), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
+				keepInboxOpen(t, r, lk)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				waiter := waitFor(ctx, lk, "a", time.Hour)
+				synctest.Wait()
+				tickets, err := r.ZMembers("{lock:a}:queue")
+				require.NoError(t, err)
+				if served {
+					require.NoError(t, holder.Release(ctx))
+					require.NoError(t, servedNow(t, waiter).Release(ctx))
+					holder = r.acquire("a", time.Hour)
+				}
+				cancel()
+				time.Sleep(time.Minute)
+				require.Zero(t, r.QueueLen("a"))
+
+				_, err = r.ZAdd("{lock:a}:queue", 1, tickets[0])
+				require.NoError(t, err)
+				next := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
+				synctest.Wait()
+				require.NoError(t, holder.Release(t.Context()))
+				require.NoError(t, servedNow(t, next).Release(t.Context()))
+			})
+		})
+	}
+}
+
+func TestRepeatedGrantSparesHeldAndDetachedLocks(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
+		keepInboxOpen(t, r, lk)
+		waiter := waitFor(t.Context(), lk, "a", time.Hour)
+		synctest.Wait()
+		require.NoError(t, holder.Release(t.Context()))
+		lock := servedNow(t, waiter)
+		repeatGrant := func() {
+			grant := fmt.Sprint(lock.Token(), " ", lock.Fence(), " ", lock.Fence())
+			require.Equal(t, 1, r.Publish(r.PubSubChannels("lock:inbox:*")[0], grant))
+			time.Sleep(time.Minute)
+			require.Equal(t, lock.Token(), r.Value("lock:a"))
+		}
+		repeatGrant()
+		require.NotEmpty(t, lock.Detach())
+		repeatGrant()
 	})
 }

@@ -172,3 +172,30 @@ func TestDrainWaitsForSlowestQuorumNode(t *testing.T) {
 		require.Empty(t, slow.LockKeys())
 	})
 }
+
+func TestQuorumDrainNeedsCleanMajority(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		drain := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			return q.Drain(ctx)
+		}
+		a, b := q.acquire("a", time.Hour), q.acquire("b", time.Hour)
+		q.nodes[2].Net.Down()
+		require.NoError(t, a.Release(t.Context()))
+		require.LessOrEqual(t, fakeredis.Elapsed(func() { require.NoError(t, drain()) }), cleanupAttemptTimeout+nodeTimeout)
+		q.requireOn("a", a.Token(), 2)
+
+		q.nodes[1].Net.Down()
+		require.Error(t, b.Release(t.Context()))
+		require.ErrorIs(t, drain(), context.DeadlineExceeded)
+		q.nodes[1].Net.Up()
+		require.NoError(t, drain())
+		q.requireOn("b", b.Token(), 2)
+
+		q.nodes[2].Net.Up() // cleanup has not given up on it
+		time.Sleep(3 * time.Second)
+		q.requireFree("a")
+		q.requireFree("b")
+	})
+}

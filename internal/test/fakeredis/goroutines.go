@@ -43,7 +43,7 @@ func LibraryGoroutines() (stacks []string) {
 // CleanupGoroutines returns the number of goroutines that are running cleanup.
 func CleanupGoroutines() (n int) {
 	for _, stack := range LibraryGoroutines() {
-		if strings.Contains(stack, "/internal/cleanup.") {
+		if strings.Contains(stack, ".sendInBackground") {
 			n++
 		}
 	}

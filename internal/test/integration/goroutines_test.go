@@ -28,7 +28,7 @@ func isInboxListener(stack string) bool {
 
 // isCleanup reports whether a goroutine is removing orphaned locks or tickets.
 func isCleanup(stack string) bool {
-	return strings.Contains(stack, "redislock/internal/cleanup.")
+	return strings.Contains(stack, ".sendInBackground")
 }
 
 // stackCount matches the number of goroutines that share a stack in a profile.

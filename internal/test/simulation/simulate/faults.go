@@ -22,7 +22,7 @@ var faults = []fault{
 			r.shared = args`},
 	}},
 	{"a grant to a caller that has left is not released", "shutdown,single", []patch{
-		{"acquire.go", "failedAt := time.Now()\n\ta.claim.Undo(ctx)", "failedAt := time.Now()"},
+		{"acquire.go", "failedAt := time.Now()\n\ta.claim.Undo(ctx, cleanup.CallerLeft)", "failedAt := time.Now()"},
 	}},
 	{"a handle stays valid after its release was sent", "hot,single", []patch{
 		{"release.go", "(*Lock)(h).releaseSent()", ""},
