@@ -24,7 +24,9 @@ const releaseGrace = 25 * time.Millisecond
 // Renewal stops when Release is called. The handle ends as soon as the request
 // is sent, whatever the result, because another process may hold the lock from
 // then on. A request that fails in transit is sent up to three times, each
-// limited by the client's timeouts.
+// limited by the client's timeouts. If a reply is lost and the next request
+// finds nothing, Release succeeds, unless Redis shows that the name had another
+// holder before the first request was sent.
 //
 // The lock is released even if ctx has ended. Release then returns within 50
 // ms, if need be with an error that matches ctx.Err(), and continues in the
@@ -239,13 +241,18 @@ func (l *Lock) endReleaseAttempt(ctx context.Context, a releaseAttempt, reply pr
 		return !transport.IsTransient(err), err
 	case reply.Revoked, isRevoked(l.term.Err()):
 		return true, errRevoked
-	case reply.Found, l.unanswered.inTime && !reply.Lost:
-		// If nothing was found, assume that the attempt whose reply was lost
-		// did the work. A record of released tokens in Redis would make that
-		// certain, but every release would pay for it.
+	case reply.Found, l.releasedUnheard(reply):
 		return true, nil
 	}
 	return true, ErrNotHeld
+}
+
+// releasedUnheard reports whether to credit an earlier attempt, whose reply was
+// lost, with freeing a lock that this one did not find. It does unless Redis has
+// evidence to the contrary. A record of released tokens would remove all doubt,
+// but every release would pay for it.
+func (l *Lock) releasedUnheard(reply protocol.ReleaseReply) bool {
+	return l.unanswered.inTime && !reply.Lost && !backend.TakenBefore(l.unanswered.at, reply, l.fence, l.spec.Keys.Shared)
 }
 
 // completeRelease records the result of r and wakes its callers. It runs
@@ -275,7 +282,7 @@ func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
 	if errors.Is(err, ErrNotHeld) && !isRevoked(err) {
 		l.explainLoss()
 	}
-	if l.spec.Keys.Shared { // its release carries no successor
+	if l.spec.Keys.Shared || err != nil { // there may have been no handoff
 		l.wakeWaiters()
 	}
 	l.lk.pending.End(l.spec.Token.Text)

@@ -115,5 +115,21 @@ type Handoff struct {
 	TTL    time.Duration
 }
 
+// TakenBefore reports whether r, a reply that did not find the token, proves that
+// the lock with the given fence had another holder before the local time t.
+//
+// A later fence tells when it was minted, on the clock that also stamped the
+// reply. Subtracting its age from the present gives a time that is late if
+// anything, so a holder that a release at t made room for is never counted. A
+// shared holder learns nothing from the fences of those beside it.
+func TakenBefore(t time.Time, r protocol.ReleaseReply, fence int64, shared bool) bool {
+	if r.LastFence <= fence || shared && !r.Exclusive {
+		return false
+	}
+	const drift = 1000 // the server's clock may run fast by one part in this many
+	age := time.Duration(r.Server-r.LastFence) * time.Microsecond
+	return age-age/drift > time.Since(t)
+}
+
 // ErrLate reports a grant whose lease had ended when the reply arrived.
 var ErrLate = errors.New("reply arrived after the lease had ended")

@@ -76,6 +76,9 @@ func (c *claim) recordRelease(r *round) [][]*transport.Call {
 // the client gives up.
 func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.Call) (lost, revoked bool) {
 	q := c.quorum
+	c.mu.Lock()
+	fence := c.fence
+	c.mu.Unlock()
 	finished := make(chan int, len(attempts)*len(q.nodes))
 	for _, calls := range attempts {
 		for i, call := range calls {
@@ -94,13 +97,14 @@ func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.C
 			continue
 		}
 		// After a failed first attempt, cleanup may have freed the node.
-		freed := attempts[0][i].Err != nil
+		freed, taken := attempts[0][i].Err != nil, false
 		for _, calls := range attempts {
 			reply, err := protocol.ParseRelease(calls[i].Reply)
 			freed = freed || reply.Found || transport.MaybeExecuted(cmp.Or(calls[i].Err, err))
+			taken = taken || backend.TakenBefore(attempts[0][i].Sent, reply, fence, c.Keys.Shared)
 			revoked = revoked || reply.Revoked
 		}
-		if !freed {
+		if !freed || taken {
 			absent++
 		} else if possible++; possible >= q.majority() {
 			return false, false

@@ -45,6 +45,72 @@ func TestSlowReplyDoesNotHideLoss(t *testing.T) {
 	}
 }
 
+// The address moves to a server that lacks the lock, where another process takes
+// the name. The first request to release fails on the old connection.
+func TestFailedRequestDoesNotHideSecondHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		mode []redislock.AcquireOption
+		gone bool // the second holder has finished
+	}{
+		"still held":    {},
+		"come and gone": {gone: true},
+		"reader":        {mode: []redislock.AcquireOption{redislock.WithShared()}},
+	} {
+		onEachBackend(t, name, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+			err := newLocker().WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
+				time.Sleep(time.Second)
+				for _, r := range nodes {
+					r.FlushAll()
+				}
+				second, err := newLocker().TryAcquire(ctx, "a", time.Minute)
+				require.NoError(t, err)
+				if c.gone {
+					require.NoError(t, second.Release(ctx))
+				}
+				time.Sleep(time.Millisecond)
+				for _, r := range nodes {
+					r.Net.Fail(opRelease, memnet.CutRequest, 1)
+				}
+				return nil
+			}, c.mode...)
+			require.ErrorIs(t, err, redislock.ErrNotHeld)
+			require.Len(t, nodes[0].Logged("the work may have run twice"), 1)
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
+func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
+	for name, mode := range map[string][]redislock.AcquireOption{"exclusive": nil, "shared": {redislock.WithShared()}} {
+		onEachBackend(t, name, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+			section := func() {
+				nothing := func(context.Context, *redislock.Lock) error { return nil }
+				require.NoError(t, newLocker().WithLock(t.Context(), "a", time.Minute, nothing, mode...))
+			}
+			lock, err := newLocker().TryAcquire(t.Context(), "a", time.Minute, mode...)
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+			if mode != nil {
+				section() // a later fence beside the holder
+				time.Sleep(time.Second)
+			}
+			for _, r := range nodes {
+				r.Net.Fail(opRelease, memnet.CutReply, 1)
+			}
+			released := make(chan error, 1)
+			go func() { released <- lock.Release(t.Context()) }()
+			synctest.Wait()
+			if mode == nil {
+				section()
+			}
+			require.Empty(t, released, "the retry comes later")
+			require.NoError(t, <-released)
+			require.Empty(t, nodes[0].Logged(""))
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
 // Retries and cleanup find nothing, or overtake the slow request.
 func TestSlowReleaseReportsNoFalseLoss(t *testing.T) {
 	for name, delay := range map[string]func(*fakeredis.Network, string) func(){
