@@ -30,11 +30,16 @@ import (
 // seconds, the withdrawal completes about a second after Redis returns.
 //
 // Calls on one Locker are served in order of arrival, and Lockers take turns.
-// Under overload, a call that is not expected to be served before its deadline
-// may be passed over. A release hands the lock directly to the next waiter,
-// which also checks Redis when the holder's lease ends and at least once per
-// [WithPollInterval]. If Redis denies subscriptions, it polls every 10 to 500
-// ms.
+// Only while calls keep running out of time although the lock keeps moving, a
+// call may be passed over for one with more time left, and one that has used
+// half of its time may let other processes go first. It still waits until its
+// limit.
+//
+// A release hands the lock directly to the next waiter, which also checks Redis
+// when the holder's lease ends and at least once per [WithPollInterval]. If
+// Redis denies subscriptions, it polls. A wait with a deadline or WithWait checks
+// shortly before it ends, so it does not fail on a name that has been free for a
+// tenth of its limit, or for 250 ms if that is longer.
 //
 // Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
 // once. A first request that fails in transit is sent up to three times, each
@@ -162,7 +167,7 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 	_ = transport.Retry(ctx, func(unbatched bool) (bool, error) {
 		a.observed.attempted()
 		r, err = a.claim.Acquire(ctx, backend.AcquireAttempt{Unbatched: unbatched, NoWait: true})
-		return !retryable(err) || r.Final, err
+		return !waitq.Retryable(err) || r.Final, err
 	})
 	if err != nil {
 		return a.finish(ctx, nil, transport.WithContextError(ctx, err))
@@ -176,12 +181,6 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 	lock := a.lockFrom(r)
 	a.lk.noteHeld(lock)
 	return a.finish(ctx, lock, nil)
-}
-
-// retryable reports whether to repeat a first attempt that failed with err. A
-// client that is connected to a replica should fail at once.
-func retryable(err error) bool {
-	return transport.IsTransient(err) && !transport.IsFromReplica(err)
 }
 
 // lockFrom returns the lock that r grants. The lease counts from the request,

@@ -139,7 +139,7 @@ func (s *setAcquisition) prepare(ctx context.Context, names []string) (err error
 		err = fmt.Errorf("%w: %d names exceed the limit of %d", ErrInvalidName, len(names), MaxNames)
 	}
 	if err != nil {
-		nameless := acquisition{opts: s.opts, Spec: new(protocol.Spec)}
+		nameless := acquisition{lk: s.lk, opts: s.opts, Spec: new(protocol.Spec)}
 		return nameless.failed(err)
 	}
 	s.entries = make([]setEntry, len(names))
