@@ -166,7 +166,6 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 		lk.deployment.Servers = append(lk.deployment.Servers, diagnose.Server{Addr: s.Addr, Client: clients[i], Conn: s.Conn})
 	}
 	lk.init(q, false, o)
-	lk.queues.Poll = min(o.pollInterval, redlock.MaxPause)
 	lk.queues.Inboxes.UseQuorum(subscribers)
 	if testhook.Created != nil {
 		testhook.Created(lk, len(clients))

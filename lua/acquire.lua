@@ -67,11 +67,6 @@ local function wait()
   return is_live(parse_ticket(ticket)) and enqueue(ticket, past and place or now(), lifetime)
 end
 
--- The second wording is Dragonfly's.
-local function out_of_memory(reply)
-  return string.find(reply.err, 'OOM', 1, true) or string.find(reply.err, 'Out of memory', 1, true)
-end
-
 local function refusal(holder, fence, queued, retry)
   local left, description = describe(holder, fence)
   return '0 ' .. (retry or left) .. at .. (queued and ' 1 ' or ' 0 ') .. description

@@ -10,7 +10,7 @@ import (
 
 func (c *Config) isQuorum() bool { return c.TurnGrace > 0 }
 
-// withTurns returns all keys followed by those of lua/lib/turns.lua.
+// withTurns returns all keys followed by the waiters and the turn of a quorum.
 func (k *Keys) withTurns() []any {
 	base := strings.TrimSuffix(k.args[1].(string), fenceSuffix)
 	return append(slices.Clip(k.All()), base+":waiters"+reserved, base+":turn"+reserved)
@@ -23,9 +23,12 @@ func (k *Keys) withWaitersAsQueue() []any {
 	return keys[:n]
 }
 
-// turnRequest returns a request for a script that includes turns.lua.
-func (c *Config) turnRequest(script string, timeout time.Duration, keys *Keys, args ...any) transport.Request {
-	return c.Scripts["quorum/"+script].Request(timeout, keys.withTurns(), append(args, milliseconds(c.TurnGrace))...)
+// turnRequest returns a request for a script that includes turns.lua. The token
+// is its first argument.
+func (c *Config) turnRequest(script string, timeout time.Duration, keys *Keys, token Token, args ...any) transport.Request {
+	r := c.Scripts["quorum/"+script].Request(timeout, keys.withTurns(), append([]any{token.arg}, args...)...)
+	r.Tag = token.Tag()
+	return r
 }
 
 func flag(set bool) int64 {
@@ -38,19 +41,22 @@ func flag(set bool) int64 {
 // VoteArgs are the arguments of quorum/acquire.lua.
 type VoteArgs struct {
 	*Spec
-	Ticket  string // empty for none
-	Place   int64  // 0 for the back of the queue
-	Polling bool   // the caller cannot queue
-	Floor   int64  // a shared holder's fence must exceed it
-	Nodes   int    // size of the quorum
+	Ticket   string // to queue, or empty
+	Stale    string // an earlier ticket to withdraw, or empty
+	Place    int64  // 0 for the back of the queue
+	Polling  bool   // the caller cannot queue
+	Admitted bool   // see [Registration]
+	Floor    int64  // a shared holder's fence must exceed it
+	Nodes    int    // size of the quorum
 }
 
 // Request returns the request for the node with the given rank.
 func (a *VoteArgs) Request(cfg *Config, timeout time.Duration, rank int) transport.Request {
 	r := cfg.turnRequest("acquire", timeout, &a.Keys,
-		a.Token.arg, a.Value(), milliseconds(a.TTL), cfg.retention(a.TTL),
-		a.Ticket, milliseconds(cfg.QueueLifetime), a.Place,
-		flag(a.Keys.Shared), flag(a.Polling), a.Floor, int64(rank), int64(a.Nodes))
+		a.Token, a.Value(), milliseconds(a.TTL), cfg.retention(a.TTL), milliseconds(cfg.TurnGrace),
+		a.Ticket, a.Stale, a.Place, milliseconds(cfg.QueueLifetime),
+		flag(a.Keys.Shared), flag(a.Polling), flag(a.Admitted),
+		a.Floor, int64(rank), int64(a.Nodes))
 	r.WriteHook = transport.NopHook{}
 	return r
 }
@@ -63,35 +69,58 @@ type Vote struct {
 	Reserved bool          // it is another waiter's turn
 }
 
+// What quorum/acquire.lua reports in place of a rival.
+const (
+	rivalReserved = "turn"
+	rivalNone     = "-"
+)
+
 // ParseVote parses the reply of quorum/acquire.lua or of acquire.lua.
 func ParseVote(reply string) (v Vote, err error) {
-	var place int64
+	var place, ahead int64
 	if header, found := strings.CutPrefix(reply, "@"); found {
-		var n [2]int64
+		var n [3]int64
 		if reply, err = leading(header, n[:]); err != nil {
 			return Vote{}, err
 		}
-		place, v.PauseIn = max(n[0], 0), max(duration(n[1]), 0)
+		place, ahead, v.PauseIn = n[0], n[1], max(duration(n[2]), 0)
 		v.Rival, reply, _ = strings.Cut(reply, " ")
-		if v.Reserved = v.Rival == "turn"; v.Reserved || v.Rival == "-" {
+		if v.Reserved = v.Rival == rivalReserved; v.Reserved || v.Rival == rivalNone {
 			v.Rival = ""
 		}
 	}
 	if v.AcquireReply, err = ParseAcquire(reply); err != nil {
 		return Vote{}, err
 	}
-	v.Place, v.Queued = place, v.Queued || place > 0
+	if place > 0 {
+		v.Queued, v.Place, v.Stagger = true, place, stagger(ahead)
+	}
 	return v, nil
 }
 
-// Turn holds the arguments that a release has on a quorum. See vacate.lua.
+// stagger returns how long a waiter leaves it to the given number of waiters
+// ahead to notice that a lease has ended. It doubles with each, so that a few may
+// have died with the holder at little cost, and a crowd does not check at all.
+func stagger(ahead int64) time.Duration {
+	if ahead <= 0 {
+		return 0
+	}
+	return time.Millisecond << min(ahead, 30)
+}
+
+// Turn holds the arguments that a release has only on a quorum.
 type Turn struct {
 	More  bool // a waiter in this process is about to make an attempt
 	Pause bool // leave the lock to polling clients for a moment
 }
 
-func (t Turn) request(cfg *Config, script string, timeout time.Duration, keys *Keys, args []any) transport.Request {
-	r := cfg.turnRequest(script, timeout, keys, append(args, flag(t.More), flag(t.Pause))...)
+// quorumRequest returns the request that runs quorum/release.lua.
+func (a *ReleaseArgs) quorumRequest(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
+	args := []any{a.Ticket, milliseconds(cfg.TurnGrace), flag(a.Turn.More), flag(a.Turn.Pause)}
+	if a.Kept.Least > 0 {
+		args = append(args, a.Kept.Granted, int64((a.Kept.Least+time.Microsecond-1)/time.Microsecond))
+	}
+	r := cfg.turnRequest("release", timeout, keys, a.Token, args...)
 	r.Urgent = true
 	return r
 }
@@ -106,7 +135,7 @@ type RaiseArgs struct {
 // Request returns the request that runs the script.
 func (a *RaiseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
 	r := cfg.Scripts["quorum/raise"].Request(timeout, keys.ofHolder(), a.Token.arg, a.Fence, cfg.retention(a.TTL))
-	r.Urgent = true
+	r.Tag, r.Urgent = a.Token.Tag(), true
 	return r
 }
 
@@ -122,7 +151,8 @@ type RetakeArgs struct {
 // Request returns the request that runs the script.
 func (a *RetakeArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
 	r := cfg.turnRequest("retake", timeout, keys,
-		a.Token.arg, a.Value, milliseconds(a.TTL), cfg.retention(a.TTL), a.Fence, a.Record, flag(keys.Shared))
+		a.Token, a.Value, milliseconds(a.TTL), cfg.retention(a.TTL), a.Fence, a.Record,
+		flag(keys.Shared), milliseconds(cfg.TurnGrace))
 	r.WriteHook, r.Urgent = transport.NopHook{}, true
 	return r
 }
@@ -139,7 +169,7 @@ type HandBackArgs struct {
 // Request returns the request that runs the script.
 func (a *HandBackArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
 	r := cfg.turnRequest("handback", timeout, keys,
-		a.Token.arg, a.Bound, a.To, a.Ticket, a.Place, milliseconds(cfg.QueueLifetime))
+		a.Token, a.Bound, a.To, milliseconds(cfg.TurnGrace), a.Ticket, a.Place, milliseconds(cfg.QueueLifetime))
 	r.Urgent = true
 	return r
 }

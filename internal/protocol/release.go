@@ -34,6 +34,9 @@ func (h MinHold) arg() string {
 
 // Request returns the request that runs the script.
 func (a *ReleaseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
+	if cfg.isQuorum() {
+		return a.quorumRequest(cfg, timeout, keys)
+	}
 	script, args := "release", []any{a.Token.arg, cfg.retention(a.TTL)}
 	switch {
 	case a.Next != "":
@@ -47,9 +50,6 @@ func (a *ReleaseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 	}
 	if a.Kept.Least > 0 {
 		script, args = "keep", append(args, a.Kept.arg())
-	}
-	if cfg.isQuorum() {
-		return a.Turn.request(cfg, script, timeout, keys, args)
 	}
 	r := cfg.Scripts[script].Request(timeout, keys.All(), args...)
 	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), downToLock, true

@@ -70,20 +70,21 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	return r, err
 }
 
-// takeTurn makes one attempt of a waiter. If the ticket was queued, the reply's
-// Server field holds its place, because on one Redis a place is a server time.
+// takeTurn makes one attempt of a waiter.
 func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply, error) {
-	if reg.Ticket != "" {
+	op.registration = reg
+	queues := reg.Ticket != "" && !op.withdraws()
+	if queues {
 		op.mu.Lock()
 		op.ticket, op.place = op.TicketFor(reg.Inbox), cmp.Or(op.place, reg.Place)
 		op.mu.Unlock()
 	}
-	e := op.elect(op.quorum.nodes, op.unqueued >= pollingAfter)
-	r, err := op.conclude(e, e.decided)
+	e := op.elect(op.quorum.nodes, op.unqueued >= pollingAfter && !op.withdraws())
+	r, err := op.conclude(e, e.waitKnown)
 	misplaced := func(v protocol.Vote) bool { return v.Queued && v.Place != op.place }
 	if !e.won() && e.refused(misplaced) > 0 && op.wait.Err() == nil {
 		e = op.elect(op.quorum.nodes, false)
-		r, err = op.conclude(e, e.decided)
+		r, err = op.conclude(e, e.waitKnown)
 	}
 	if r.Acquired || op.ctx.Err() != nil {
 		return r, err
@@ -94,10 +95,25 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 	} else if isOpposed(err) && e.heard() && (e.won() || len(e.occupied) > 0) && op.ties <= maxTies {
 		r, err = protocol.AcquireReply{Sent: e.sent, Left: time.Since(e.sent) << (op.ties - 1), Revoked: e.revoked}, nil
 	}
-	if op.unqueued++; reg.Ticket != "" && e.lastPlace() > 0 {
-		r.Queued, r.Server, op.unqueued = true, op.place, 0
+	switch {
+	case queues && e.lastPlace() > 0:
+		r.Queued, r.Place, op.unqueued = true, op.place, 0
+	case !op.withdraws():
+		op.unqueued++
 	}
 	return r, err
+}
+
+// withdraws reports whether the waiter leaves the queue to let others go first.
+func (op *operation) withdraws() bool { return op.registration.Inbox == protocol.NoInbox }
+
+// ticketToQueue returns the ticket that a node should keep unless it votes in
+// favor, or "". op.mu must be held.
+func (op *operation) ticketToQueue() string {
+	if op.withdraws() {
+		return ""
+	}
+	return op.ticketText()
 }
 
 // elect asks nodes for their votes. With polling, it ignores the queue.
@@ -108,7 +124,8 @@ func (op *operation) elect(nodes []*node, polling bool) *election {
 		nodes = nil
 	}
 	args := protocol.VoteArgs{
-		Spec: &op.Spec, Ticket: op.ticketText(), Place: op.place, Polling: polling, Floor: op.bound, Nodes: len(op.states),
+		Spec: &op.Spec, Ticket: op.ticketToQueue(), Stale: op.registration.Stale, Place: op.place,
+		Polling: polling, Admitted: op.registration.Admitted, Floor: op.bound, Nodes: len(op.states),
 	}
 	e := &election{ballot: op.newBallot()}
 	e.round = op.send(nodes, e.record, func(n *node) transport.Request {

@@ -79,7 +79,7 @@ func (op *operation) handBack(b *ballot) *round {
 		return nil
 	}
 	op.bound = op.fenceOf(b)
-	args := protocol.HandBackArgs{Token: op.Token, Bound: op.bound, To: b.from, Ticket: op.ticketText(), Place: op.place}
+	args := protocol.HandBackArgs{Token: op.Token, Bound: op.bound, To: b.from, Ticket: op.ticketToQueue(), Place: op.place}
 	nodes := slices.DeleteFunc(slices.Clone(op.quorum.nodes), func(n *node) bool { return b.fences[n] == 0 })
 	clear(b.fences)
 	return op.send(nodes, func(n *node, reply string) (bool, error) {

@@ -64,6 +64,16 @@ func (e *election) contested(maxAge time.Duration) bool {
 	return open >= majority && open > e.yes+e.pending && !e.revoked
 }
 
+// waitKnown reports whether the election is decided, and more votes could not
+// shorten the wait by much. If one node is held for an hour and another for a
+// second, it is the third that says when to check again.
+func (e *election) waitKnown() bool {
+	return e.decided() && e.refused(func(v protocol.Vote) bool {
+		first := e.refusals[0].Left
+		return (v.Left < 0) != (first < 0) || (v.Left-first).Abs() > e.quorum.Timeout()
+	}) == 0
+}
+
 // lastPlace returns the greatest place that a node gave the ticket, or 0.
 func (e *election) lastPlace() (place int64) {
 	for _, v := range e.refusals {
@@ -81,7 +91,8 @@ func (e *election) refusal() protocol.AcquireReply {
 	majority := e.quorum.majority()
 	slices.SortFunc(e.refusals, func(a, b protocol.Vote) int { return compareLeases(a.Left, b.Left) })
 	missing := min(max(majority-e.yes, 1), len(e.refusals))
-	r := protocol.AcquireReply{Left: e.refusals[missing-1].Left, Server: e.server, Revoked: e.revoked}
+	last := e.refusals[missing-1]
+	r := protocol.AcquireReply{Left: last.Left, Stagger: last.Stagger, Server: e.server, Revoked: e.revoked}
 	for _, v := range e.refusals {
 		alike := func(other protocol.Vote) bool {
 			return other.Value == v.Value || isShared(v.Value) && isShared(other.Value)

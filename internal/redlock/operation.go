@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -17,6 +18,8 @@ type operation struct {
 	ttl   time.Duration // the lease to set, or 0
 	limit time.Duration // node timeout
 	began time.Time
+
+	registration protocol.Registration // of a waiter's attempt
 
 	rounds []*round
 	after  func() // runs once the caller has the result; may be nil

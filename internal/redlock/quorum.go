@@ -18,10 +18,6 @@ const (
 	nodeTimeoutsPerTTL = 20
 )
 
-// MaxPause is the longest that a waiter should go without an attempt. Only an
-// attempt reveals that the waiter ahead has missed its turn.
-const MaxPause = transport.MaxBackoff
-
 // A Server is a member of a quorum.
 type Server struct {
 	Addr   string // may be empty

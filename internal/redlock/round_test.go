@@ -43,7 +43,7 @@ func (f *fakeServer) Start(ctx context.Context, r transport.Request) *transport.
 func (f *fakeServer) Shortage(string) string { return "" }
 
 func (f *fakeServer) Process(_ context.Context, cmd redis.Cmder) error {
-	cmd.(*transport.Once).SetVal("# Server\r\nrun_id:" + f.id + "\r\n")
+	cmd.(*transport.NoRetryCmd).SetVal("# Server\r\nrun_id:" + f.id + "\r\n")
 	return nil
 }
 

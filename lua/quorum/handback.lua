@@ -1,18 +1,19 @@
 -- Gives back a vote that won no majority. A late handback cannot undo the token's
 -- next attempt, which raises its fence above the bound before counting this node.
 --
--- Keys: those of acquire.lua and turns.lua.
--- Reply: "1" if the vote was returned, or "0".
-
--- include: turns
--- include: fence
+-- Keys: those of quorum/acquire.lua.
+-- Reply: DONE if the vote was returned, or NOT_HELD.
 
 -- The bound is the greatest fence that the attempt received. A vote that swap.lua
 -- took goes back to the old token. A waiter's ticket goes back to its place.
-local token, bound, old = ARGV[1], ARGV[2], ARGV[3]
-local ticket, place, lifetime = ARGV[4], ARGV[5], ARGV[6]
+local token, bound, old, grace_ms = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local ticket, place, lifetime = ARGV[5], ARGV[6], ARGV[7]
 
-local current = redis.pcall('GET', KEYS[1])
+-- include: reply
+-- include: fence
+-- include: turns
+
+local current = open_turn(grace_ms)
 if failed(current) then return refused('GET', current) end
 local state, shared = standing(current, token)
 local fence = state == 'held' and (shared and holder_record(token) or last_fence())
@@ -26,7 +27,7 @@ if returned then
   else
     redis.call('DEL', KEYS[1])
   end
-  take_place(ticket, place, lifetime)
+  if take_place(ticket, place, lifetime) then contended = true end
 end
-advance({token = token, shared = shared})
-return returned and '1' or '0'
+close_turn({token = token, shared = shared})
+return answer(token, returned and DONE or NOT_HELD)

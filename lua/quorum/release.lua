@@ -1,8 +1,70 @@
--- release.lua on a node of a quorum. vacate.lua describes the differences.
+-- Frees a node if the token holds it, and wakes the next waiter.
+--
+-- Keys: those of quorum/acquire.lua.
+-- Replies: DONE, REVOKED, ALREADY_KEPT, or that of evidence.lua.
 
--- include: vacate
+local token, ticket, grace_ms = ARGV[1], ARGV[2], ARGV[3]
+-- Whether a waiter in the caller's process is about to try, and whether to pause.
+-- The holder decides the pause, since the nodes would not pick the same release.
+local more, pause = ARGV[4] == '1', ARGV[5] == '1'
+-- Optional: the time of the grant and the minimum hold, in microseconds.
+local granted, least = ARGV[6], ARGV[7]
 
-local reply = vacate(function()
-  -- include: release
-end)
-return reply
+-- include: reply
+-- include: value
+
+-- The common case returns early, because Redis rebuilds every function below on
+-- each run.
+if not more and not least and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
+  local value = redis.pcall('GET', KEYS[1])
+  if type(value) == 'string' and owns(value, token) then
+    redis.call('DEL', KEYS[1])
+    return answer(token, DONE)
+  end
+end
+
+-- include: evidence
+-- include: hold
+-- include: turns
+
+local function release(value)
+  local state, shared = standing(value, token)
+  if not state then
+    -- An expired lease would come back to life if the clock stepped back.
+    if shared_since(value) then pcall(remove_holder, token) end
+    return not_found(value)
+  end
+  if shared then remove_holder(token) else redis.call('DEL', KEYS[1]) end
+  return state == 'held' and DONE or REVOKED
+end
+
+-- Only an attempt reveals that the first waiter has missed its turn, and waiters
+-- rarely make one unasked. So this many are told to check, one grace apart.
+local STANDBYS = 3
+
+local function alert_standbys(first, ms)
+  local rank = math.max(first.limit and count_called() or 0, 1)
+  for i, text in ipairs(redis.pcall('ZRANGE', KEYS[6], rank, rank + STANDBYS - 1)) do
+    local waiter = parse_ticket(text)
+    if waiter then push(waiter, string.format('0 %.0f', ms + (i - 1) * grace)) end
+  end
+end
+
+local current = open_turn(grace_ms)
+if failed(current) then return refused('GET', current) end
+if contended then leave(ticket) end
+
+local kept, reply
+if least then kept, reply = hold_name(current, token, granted, least) end
+reply = reply or release(current)
+if pause and redis.pcall('EXISTS', KEYS[1]) == 0 then start_pause() end
+
+local first = close_turn({more = more})
+if first and kept then
+  -- The waiters have set their timers by a lease that may be much longer.
+  push(first)
+  alert_standbys(first, kept + grace)
+elseif first and first.token == turn.woken then
+  alert_standbys(first, grace_left())
+end
+return answer(token, reply)

@@ -1,18 +1,19 @@
 -- Takes a node for a token that holds a majority of the others, unless the node has
 -- changed hands since it was found available.
 --
--- Keys: those of acquire.lua and turns.lua.
--- Reply: "1" if the token now holds the lock, or "0".
+-- Keys: those of quorum/acquire.lua.
+-- Reply: DONE if the token now holds the lock, or NOT_HELD.
 
 -- seen is what extend.lua reported: the fence record of a free node, which may be
 -- '', or the marker of other readers.
 local token, value, ttl, retention, fence, seen = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
-local shared = ARGV[7] == '1'
+local shared, grace_ms = ARGV[7] == '1', ARGV[8]
 
--- include: turns
+-- include: reply
 -- include: raise
+-- include: turns
 
-local current = redis.pcall('GET', KEYS[1])
+local current = open_turn(grace_ms)
 if failed(current) then return refused('GET', current) end
 local held = standing(current, token) == 'held'
 local unchanged = (current or last_fence() or '') == seen
@@ -27,5 +28,5 @@ if not held and unchanged and admits(current, shared) and (not current or count_
   end
   held = true
 end
-advance({token = token, shared = shared})
-return held and '1' or '0'
+close_turn({token = token, shared = shared})
+return answer(token, held and DONE or NOT_HELD)

@@ -70,7 +70,7 @@ func TestScriptsDoNotMistakeMarkerForToken(t *testing.T) {
 		"keep, lock key only":    {fakeredis.Scripts["keep"], 1, []any{60000, "1 60000000"}, `^0 \d+ [05] 1$`},
 		"raise":                  {fakeredis.Scripts["quorum/raise"], 2, []any{"9000000000000000", 60000}, "^0$"},
 		"retake":                 {fakeredis.Scripts["quorum/retake"], 7, []any{"tok m", 60000, 60000, "9000000000000000", "5", 0, 100}, "^0$"},
-		"handback":               {fakeredis.Scripts["quorum/handback"], 7, []any{"9000000000000000", "", "", 0, 60000, 100}, "^0$"},
+		"handback":               {fakeredis.Scripts["quorum/handback"], 7, []any{"9000000000000000", "", 100, "", 0, 60000}, "^0$"},
 	} {
 		for kind, m := range markers {
 			value := m.mark(token)

@@ -17,7 +17,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/redlock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/memnet"
 	"github.com/redislock/redislock/internal/transport"
@@ -200,7 +199,7 @@ func TestQuorumSkipsDeadAndFrozenWaiters(t *testing.T) {
 						require.NoError(t, err)
 					}
 					if frozen {
-						limit = redlock.MaxPause + 250*time.Millisecond
+						limit = 550 * time.Millisecond
 						sub := r.Admin.Subscribe(t.Context(), "lock:inbox:gone")
 						defer sub.Close()
 						sub.Channel()

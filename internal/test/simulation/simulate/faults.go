@@ -83,10 +83,10 @@ var faults = []fault{
 		{"acquireall.go", "s.opts.wait == 0", "false"},
 	}},
 	{"a release on a quorum wakes no waiter", "hot,quorum,exclusive", []patch{
-		{"lua/lib/turns.lua", "then push(ticket)", "then"},
+		{"lua/lib/turns.lua", "push(first)", ""},
 	}},
 	{"a quorum ignores the order of its waiters", "hot,quorum,exclusive", []patch{
-		{"lua/quorum/acquire.lua", "reserved(lock_value())", "nil"},
+		{"lua/quorum/acquire.lua", "contended and reserved(current, called)", "nil"},
 	}},
 
 	{"a limit is off by one", "hot,limited", []patch{
