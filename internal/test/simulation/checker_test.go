@@ -29,10 +29,11 @@ type checker struct {
 	suspended time.Time // the last faultSuspend
 	adjusted  time.Time // the last faultAdjust
 
-	acquisitions int
-	completions  []time.Time
-	violations   []violation
-	trace        trace
+	acquisitions    int
+	completions     []time.Time
+	inTime, tooLate int // served calls, by how the work after the lock ended
+	violations      []violation
+	trace           trace
 }
 
 type violation struct {
@@ -289,4 +290,17 @@ func (c *checker) completed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.completions = append(c.completions, time.Now())
+}
+
+// finished records whether a served call had time for its work after the lock.
+func (c *checker) finished(inTime bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.world.ctx.Err() != nil || time.Since(c.world.began) < c.world.plan.warmUp():
+	case inTime:
+		c.inTime++
+	default:
+		c.tooLate++
+	}
 }

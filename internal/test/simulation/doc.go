@@ -23,9 +23,11 @@
 // Mixed, flaky, laptop, reshard and operator worlds run random operations, which
 // may cause long delays. The others have steady workloads and require progress:
 //
-//	hot       waiters that fit are served promptly and in order
+//	hot       waiters that fit are served promptly, and a backlog waits its turn
 //	order     a dropped reply does not reorder local waiters
-//	overload  calls with deadlines keep a name busy, without reconnecting
+//	overload  calls with deadlines keep a name busy, without reconnecting, and
+//	          those that are served have time for their work after the lock
+//	stall     one slow holder does not change the order
 //	outage    no lock is lost if Redis recovers before the lease ends
 //	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins

@@ -45,7 +45,9 @@ type processPlan struct {
 	Pause   time.Duration // between sections, or between arrivals
 	Hold    time.Duration // longest section
 	TTL     time.Duration // longest lease
-	Timeout time.Duration // of each call in an overload world
+	Timeout time.Duration // of each call in an overload or stall world
+	After   time.Duration // work that follows each section, within Timeout
+	Stall   time.Duration // the length of one slow section, or 0
 }
 
 // A mode says how a lock is held. The zero mode is exclusive.

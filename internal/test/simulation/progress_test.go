@@ -63,13 +63,16 @@ func (c *checker) checkKeepsWaiting(r *record, call *call, err error) {
 	}
 }
 
-// maxOvertakes is how many exclusive turns one process may have while a waiter
-// is next in another.
+// maxOvertakes is how many turns, as a writer or for a permit, one process may
+// have while a waiter is next in another.
 const maxOvertakes = 2
 
 // checkOrder checks that winner did not get the lock out of turn.
 func (c *checker) checkOrder(r *record, winner *call) {
 	p := &c.world.plan
+	if p.Kind == stallWorld {
+		c.checkPlainOrder(r, winner)
+	}
 	if p.Kind != hotWorld && p.Kind != orderWorld || c.world.ctx.Err() != nil {
 		return
 	}
@@ -79,8 +82,9 @@ func (c *checker) checkOrder(r *record, winner *call) {
 		isHead := !seen[process] // only the head has a place in Redis
 		seen[process] = true
 		queued := latest(w.began, r.lastTurn[process]).Add(p.handoffLimit())
+		together := winner.began.Before(queued) && (winner.Limit == 0 || process == winner.by.process)
 		switch {
-		case w.Shared && winner.Shared && (w.Limit == 0 || w.granted || winner.began.Before(queued)):
+		case w.Shared && winner.Shared && (w.Limit == 0 || w.granted || together):
 			// Shared calls that are admitted together return in any order.
 		case process == winner.by.process:
 			if w.began.Before(winner.began) {
@@ -89,13 +93,24 @@ func (c *checker) checkOrder(r *record, winner *call) {
 		case !isHead || !w.healthy() || time.Now().Before(queued):
 		case winner.began.After(queued) && (winner.Shared || p.Deployment != quorum):
 			c.fail(r, "%s (%s) passes %s (%s)", winner.id, winner.mode, w.id, w.mode)
-		case !winner.Shared:
+		case !winner.Shared || winner.Limit > 0:
 			if w.overtakes == nil {
 				w.overtakes = make(map[string]int)
 			}
 			if w.overtakes[winner.by.process.id]++; w.overtakes[winner.by.process.id] > maxOvertakes {
 				c.fail(r, "%s overtakes %s more than %d times", winner.by.process.id, w.id, maxOvertakes)
 			}
+		}
+	}
+}
+
+// checkPlainOrder checks that winner did not pass a call of its process that still
+// has time. One slow holder is no overload.
+func (c *checker) checkPlainOrder(r *record, winner *call) {
+	for _, w := range r.waiters {
+		waiting := time.Since(w.began) < w.by.plan.Timeout && c.world.ctx.Err() == nil
+		if waiting && w.by.process == winner.by.process && w.began.Before(winner.began) {
+			c.fail(r, "%s passes %s without overload", winner.id, w.id)
 		}
 	}
 }
@@ -137,11 +152,19 @@ const (
 	// minThroughput is the share of its capacity that an overloaded name must
 	// reach. It leaves room for the variance of a short run.
 	minThroughput = 0.85
+	// minFinished is the share of its served calls that must have time left for
+	// their work after the lock.
+	minFinished = 0.9
+	// overloadLag is how many calls a process may lose before it reacts.
+	overloadLag = 3
 	// maxDials covers a process's concurrent requests and its subscription.
 	maxDials = 16
 )
 
-// checkWorkDone checks the throughput and the connections of an overload world.
+// warmUp returns how long an overload may go unnoticed.
+func (p *plan) warmUp() time.Duration { return 2 * p.Processes[0].Timeout }
+
+// checkWorkDone checks the useful work and the connections of an overload world.
 func (c *checker) checkWorkDone() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,13 +175,17 @@ func (c *checker) checkWorkDone() {
 	r, q := c.record(nameOf(0)), p.Processes[0]
 	// A handoff takes one round trip on average. A shared release carries no
 	// successor, which can cost another.
-	cycle, warmup := q.Hold+scale(p.Latency, 1.2), 2*q.Timeout
+	cycle, warmup := q.Hold+scale(p.Latency, 1.2), p.warmUp()
 	capacity := float64(p.Length-warmup) / float64(cycle)
 	if limit := p.Modes[0].Limit; limit > 0 {
 		capacity = float64(limit) * float64(p.Length-warmup) / float64(cycle+scale(p.Latency, 1.2))
 	}
 	if n := c.completedSince(c.world.began.Add(warmup)); float64(n) < minThroughput*capacity {
 		c.fail(r, "an overloaded name completes %d sections of a possible %.0f", n, capacity)
+	}
+	// A process with few calls takes longer to notice an overload.
+	if served := c.inTime + c.tooLate; float64(c.inTime+overloadLag*len(p.Processes)) < minFinished*float64(served) {
+		c.fail(r, "%d of %d served calls finish in time", c.inTime, served)
 	}
 	for _, process := range c.world.processes {
 		if n := process.dials.Load(); n > maxDials {

@@ -19,6 +19,7 @@ const (
 	orderWorld    worldKind = "order"    // likewise, while single replies are dropped
 	shutdownWorld worldKind = "shutdown" // likewise, while processes come and go
 	overloadWorld worldKind = "overload" // calls with deadlines arrive too fast
+	stallWorld    worldKind = "stall"    // they arrive slowly, but one holder outlasts them
 	outageWorld   worldKind = "outage"   // Redis is busy for much of a lease
 	setsWorld     worldKind = "sets"     // all workers try one set at once
 )
@@ -26,7 +27,7 @@ const (
 // rotation assigns kinds to consecutive seeds. Those that vary most recur.
 var rotation = []worldKind{
 	mixedWorld, setsWorld, orderWorld, outageWorld, shutdownWorld, operatorWorld, hotWorld,
-	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld,
+	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld,
 }
 
 var scenarios = map[worldKind]struct {
@@ -42,6 +43,7 @@ var scenarios = map[worldKind]struct {
 	orderWorld:    {(*plan).order, (*worker).runLoop},
 	shutdownWorld: {(*plan).shutdown, (*worker).runLoop},
 	overloadWorld: {(*plan).overload, (*worker).runArrivals},
+	stallWorld:    {(*plan).stall, (*worker).runArrivals},
 	outageWorld:   {(*plan).outage, (*worker).runLoop},
 	setsWorld:     {(*plan).sets, (*worker).runRaces},
 }
@@ -190,6 +192,9 @@ func (p *plan) hot(r rng) {
 	hold := r.between(time.Millisecond, 400*time.Millisecond)
 	p.Length = 40 * (hold + 2*p.roundTrip())
 	p.addProcesses(r, 1+r.IntN(8), processPlan{Workers: 3, Pause: pick(r, 0, hold), Hold: hold, TTL: 2 * time.Second})
+	if r.chance(0.3) { // a backlog in one process
+		p.Processes[0].Workers = 20
+	}
 	if p.Deployment == quorum && r.chance(0.4) {
 		p.Faults = []fault{{Kind: pick(r, faultRefuse, faultPartition), Length: p.Length, Process: all, Server: r.IntN(3)}}
 	}
@@ -228,9 +233,32 @@ func (p *plan) overload(r rng) {
 	load := (2 + 18*r.Float64()) * float64(max(1, p.Modes[0].Limit))
 	timeout := r.between(25*cycle, 40*cycle)
 	p.Length = 6 * timeout
-	p.addProcesses(r, processes, processPlan{
-		Workers: 1, Pause: scale(cycle, float64(processes)/load), Hold: hold, TTL: time.Minute, Timeout: timeout,
-	})
+	p.addArrivals(r, processes, scale(cycle, 1/load), processPlan{Hold: hold, Timeout: timeout, After: r.upTo(timeout / 4)})
+}
+
+func (p *plan) stall(r rng) {
+	p.deploy(r, single, single, quorum, cluster)
+	hold := r.between(5*time.Millisecond, 50*time.Millisecond)
+	cycle := hold + 2*p.roundTrip()
+	timeout := r.between(60*cycle, 100*cycle)
+	p.Length = 5 * timeout
+	p.addArrivals(r, pick(r, 1, 2, 4), 2*cycle, processPlan{Hold: hold, Timeout: timeout})
+	p.Processes[0].Stall = r.between(timeout, 3*timeout)
+}
+
+// addArrivals adds n processes like q, which get unequal shares of a stream of
+// calls with the given mean interval.
+func (p *plan) addArrivals(r rng, n int, interval time.Duration, q processPlan) {
+	var shares []float64
+	var total float64
+	for i := range n {
+		shares = append(shares, pick(r, 1.0, 1, 3, 10))
+		total += shares[i]
+	}
+	for _, share := range shares {
+		q.Workers, q.TTL, q.Pause = 1, time.Minute, scale(interval, total/share)
+		p.addProcesses(r, 1, q)
+	}
 }
 
 func (p *plan) outage(r rng) {

@@ -32,6 +32,10 @@ func (w *worker) dieHolding(r request) {
 func (w *worker) runArrivals() {
 	var calls sync.WaitGroup
 	defer calls.Wait()
+	if w.plan.Stall > 0 {
+		r := w.newRequest(w.plan.TTL)
+		calls.Go(func() { w.withLock(w.ctx, r, func(ctx context.Context) { sleep(ctx, w.plan.Stall) }) })
+	}
 	withWait := w.rng.chance(0.5)
 	for sleep(w.ctx, scale(w.plan.Pause, w.rng.ExpFloat64())) {
 		r := w.newRequest(w.plan.TTL)
@@ -41,11 +45,15 @@ func (w *worker) runArrivals() {
 			if withWait {
 				ctx, r.wait = w.ctx, w.plan.Timeout
 			}
+			served := false
 			w.withLock(ctx, r, func(ctx context.Context) {
-				if sleep(ctx, w.plan.Hold) {
+				if served = true; sleep(ctx, w.plan.Hold) {
 					w.checker.completed()
 				}
 			})
+			if served && !withWait {
+				w.checker.finished(sleep(ctx, w.plan.After))
+			}
 		})
 	}
 }
