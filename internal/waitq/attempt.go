@@ -117,9 +117,7 @@ func (q *Queue) enqueued(w *Waiter, r registration, place int64, remaining time.
 	if q.place == 0 {
 		q.place, q.placed = place, r.sent
 	}
-	if q.head != w { // it was replaced meanwhile, and must withdraw
-		remaining = 0
-	}
+	w.urgent = w.urgent || q.head != w // it was replaced meanwhile, and must withdraw
 	q.retryIn(w, q.leasePause(w, remaining, now), now)
 }
 
@@ -140,7 +138,7 @@ func (q *Queue) unqueued(w *Waiter, remaining time.Duration, now time.Time) {
 		half, _ := q.halfTime(w, now)
 		d = min(d, max(half.Sub(w.joined)/yieldPolls, transport.MinBackoff))
 	} else if q.inbox != nil {
-		q.polling, q.effects.polls = cmp.Or(q.polling, now), true
+		q.polling = cmp.Or(q.polling, now)
 	}
 	if !q.inbox.Flaps() { // a flapping inbox triggers enough retries by itself
 		d = min(d, w.backoff.Next())
@@ -155,19 +153,12 @@ func (q *Queue) retryNow(w *Waiter, now time.Time) {
 	q.retryIn(w, 0, now)
 }
 
-// retryIn schedules w's next attempt. The timer belongs to the queue: a waiter
-// would have to be woken to set its own, and most are served before it fires.
+// retryIn schedules w's next attempt.
 func (q *Queue) retryIn(w *Waiter, d time.Duration, now time.Time) {
 	if w.urgent {
 		d = 0
 	}
-	w.due = now.Add(d)
-	switch {
-	case d <= 0:
+	if w.due = now.Add(d); d <= 0 {
 		w.signal()
-	case q.head == w:
-		q.effects.timer = d
-	default: // rare; see spreadFailure
-		q.effects.wake, q.effects.after = w, d
 	}
 }

@@ -2,12 +2,21 @@
 // receives the grants that Redis pushes to them. It deals in tokens, tickets
 // and times, and runs no scripts.
 //
+// # Rules
+//
+//  1. Calls of one Locker go in order of arrival, and Lockers take turns. Readers
+//     that wait together enter together (shared.go).
+//  2. A name is overloaded when calls keep running out of time although the lock
+//     keeps moving (overload.go).
+//  3. Only then may a call be passed over for one with more time left, and may one
+//     that has used half of its time let other processes go first (overload.go).
+//  4. A wait does not fail on a name that has been free for long (pause.go).
+//
 // # Waiters
 //
 // Waiters for the same name form a [Queue]. Only its head is represented in
-// Redis. The head is the oldest waiter, unless that one has been canceled,
-// cannot be served before its deadline (overload.go) or is the only one whose
-// requests fail (failure.go).
+// Redis. The head is the oldest waiter, unless that one has been canceled, is
+// passed over or is the only one whose requests fail (failure.go).
 //
 //	state       event                                        next state
 //	parked      becomes head behind a local holder           relying
@@ -41,7 +50,7 @@
 //	queued   reaches the front and its inbox is subscribed   granted by push
 //	         reaches the front and its inbox is not          none
 //	         the lock expires, and waiters must re-register  none
-//	         its waiter gives up                             none
+//	         its waiter gives up or steps back (rule 3)      none
 //	granted  its waiter has left                             released
 //
 // If a ticket is dropped while its waiter remains, the next attempt queues it

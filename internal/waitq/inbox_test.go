@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/transport"
@@ -50,11 +51,10 @@ func (in *testInbox) takeChanges() []bool {
 // subscription is never confirmed.
 func (in *testInbox) fails(lasted time.Duration, err error) (pause time.Duration, again bool) {
 	if lasted >= 0 {
-		in.confirmed()
+		in.confirmed(new(redis.PubSub))
 		time.Sleep(lasted)
 	}
-	pause, again, _ = in.ended(0, err)
-	return pause, again
+	return in.ended(err)
 }
 
 const unconfirmed = -1
@@ -91,12 +91,11 @@ func TestNoResubscribeAfterRefusal(t *testing.T) {
 		in := newTestInbox()
 		_, again := in.fails(unconfirmed, reply("NOPERM this user has no permissions to access one of the channels"))
 		require.False(t, again)
-		in.replacing = true
-		pause, again := in.fails(0, errMisplaced)
+		in.confirmed(new(redis.PubSub))
+		in.pubsub = nil
+		pause, again := in.ended(redis.ErrClosed)
 		require.True(t, again, "dropped on purpose")
 		require.Zero(t, pause)
-		_, _, replaced := in.ended(1, io.EOF)
-		require.True(t, replaced, "stale listener")
 	})
 }
 
@@ -107,19 +106,20 @@ func TestSubscriptionGapTriggersRetry(t *testing.T) {
 		in.fails(time.Minute, io.EOF)
 		require.Equal(t, []bool{true}, in.takeChanges())
 		time.Sleep(inboxGap / 2)
-		in.confirmed()
+		in.confirmed(new(redis.PubSub))
 		time.Sleep(inboxGap)
 		require.Equal(t, []bool{true}, in.takeChanges(), "a short gap")
 
-		in.ended(0, io.EOF)
+		in.ended(io.EOF)
 		time.Sleep(inboxGap)
 		require.Equal(t, []bool{false}, in.takeChanges(), "a long one")
-		in.ended(0, io.EOF)
+		in.ended(io.EOF)
 		time.Sleep(inboxGap)
 		require.Empty(t, in.takeChanges(), "already reported")
 
 		in.fails(0, io.EOF)
-		in.ended(0, io.EOF)
+		in.ended(io.EOF)
+		time.Sleep(inboxGap)
 		require.Equal(t, []bool{true, false}, in.takeChanges(), "resubscribing failed")
 	})
 }
@@ -131,11 +131,12 @@ func TestFlappingInboxMustProveStable(t *testing.T) {
 		require.False(t, in.Flaps())
 		in.fails(0, io.EOF)
 		require.True(t, in.Flaps())
+		time.Sleep(inboxGap)
 		in.takeChanges()
 		in.fails(inboxGap/2, io.EOF)
 		time.Sleep(inboxStable)
 		require.Equal(t, []bool{false}, in.takeChanges())
-		in.confirmed()
+		in.confirmed(new(redis.PubSub))
 		time.Sleep(inboxStable - 1)
 		require.Empty(t, in.takeChanges())
 		require.True(t, in.Flaps())

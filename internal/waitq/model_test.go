@@ -628,7 +628,6 @@ type driver struct {
 	queue   Queue
 	waiters [maxWaiters + 1]Waiter
 	inbox   Inbox
-	effects effects
 	placed  uint8 // place reported by the current reply
 }
 
@@ -664,7 +663,7 @@ func (m *model) drive(s *world, p int) *driver {
 	in := s.procs[p]
 	d.inbox.ID = "inbox"
 	d.inbox.live.Store(in.live)
-	d.queue = Queue{effects: &d.effects, poll: time.Minute, holder: tokens[in.holder], contended: in.seen, turn: d.now, place: int64(in.place)}
+	d.queue = Queue{poll: time.Minute, holder: tokens[in.holder], contended: in.seen, turn: d.now, place: int64(in.place)}
 	for t := token(1); int(t) <= m.tokens(); t++ {
 		if m.of[t] == p {
 			d.waiters[t] = Waiter{Token: tokens[t], TTL: modelTTL, queue: &d.queue}

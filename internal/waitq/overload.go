@@ -50,6 +50,13 @@ type stall struct{ from, to time.Time }
 // cost returns how much of its time w has lost to s.
 func (s stall) cost(w *Waiter) time.Duration { return s.to.Sub(later(s.from, w.joined)) }
 
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
 // excuses reports whether w has lost most of its time to s.
 func (s stall) excuses(w *Waiter, now time.Time) bool { return s.cost(w) > now.Sub(w.joined)/2 }
 

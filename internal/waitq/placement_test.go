@@ -2,49 +2,23 @@ package waitq
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-func TestPartlyWorkingSubscriptionIsKept(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var p placement
-		p.begin()
-		require.True(t, p.missed(time.Now()), "at once")
-		p.begin()
-		for range 100 {
-			time.Sleep(time.Second)
-			p.missed(time.Now())
-			time.Sleep(time.Second)
-			p.found(time.Now())
+func TestMisplacedSubscriptionBacksOff(t *testing.T) {
+	var p placement
+	var at []int
+	start := time.Now()
+	for second := range 100 {
+		if p.missed(start.Add(time.Duration(second) * time.Second)) {
+			at = append(at, second)
 		}
-		for range int(misplacedSplit/time.Second) - 1 {
-			require.False(t, p.missed(time.Now()))
-			time.Sleep(time.Second)
-		}
-		time.Sleep(2 * time.Second)
-		require.True(t, p.missed(time.Now()))
-	})
-}
+	}
+	require.Equal(t, []int{0, 1, 3, 7, 15, 31, 61, 91}, at)
 
-func TestPlacementIgnoresEarlierTickets(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var p placement
-		p.begin()
-		sent := time.Now()
-		time.Sleep(time.Millisecond)
-		require.True(t, p.missed(time.Now()))
-		p.begin()
-		require.False(t, p.missed(time.Now()), "within the pause")
-		p.found(sent)
-		time.Sleep(misplacedPause)
-		require.True(t, p.missed(time.Now()))
-		p.begin()
-		time.Sleep(misplacedPause)
-		require.False(t, p.missed(time.Now()), "the pause grows")
-		time.Sleep(misplacedReset + time.Second)
-		require.True(t, p.missed(time.Now()))
-	})
+	quiet := start.Add(100*time.Second + misplacedReset)
+	require.True(t, p.missed(quiet))
+	require.True(t, p.missed(quiet.Add(misplacedPause)), "the backoff starts again")
 }

@@ -5,12 +5,11 @@ import "time"
 // A Queue holds the local waiters for one name in order of arrival.
 //
 // It is a state machine without a clock, a mutex or I/O. Each method takes an
-// event and its time, updates the queue, wakes waiters and records any other
-// work in effects. [Table] runs it in production, and the model checker drives
+// event and its time, updates the queue, and wakes waiters or sets the times at
+// which they are due. [Table] runs it in production, and the model checker drives
 // it through every order of events.
 type Queue struct {
-	poll    time.Duration // longest pause between attempts
-	effects *effects      // shared by all queues of a Table
+	poll time.Duration // longest pause between attempts
 
 	waiters list
 	head    *Waiter // represented in Redis; nil if all waiters are canceled
@@ -33,15 +32,6 @@ type Queue struct {
 	load    load
 	granted time.Time // of the last local grant
 	stall   stall     // the longest that the oldest waiter has sat through
-}
-
-// effects is the work that an event leaves for the Table.
-type effects struct {
-	timer time.Duration // if positive, wake the head after this long
-	wake  *Waiter       // another waiter to wake, or nil
-	after time.Duration // delay for wake
-
-	polls bool // the head polls although there is an inbox
 }
 
 // empty reports whether the queue can be discarded.

@@ -17,14 +17,11 @@ import (
 // testQueue is a queue with a manual clock.
 type testQueue struct {
 	*Queue
-	fx  effects
 	now time.Time
 }
 
 func newQueue() *testQueue {
-	q := &testQueue{Queue: &Queue{poll: time.Second}, now: time.Now()}
-	q.effects = &q.fx
-	return q
+	return &testQueue{Queue: &Queue{poll: time.Second}, now: time.Now()}
 }
 
 // liveInbox returns an inbox with a confirmed subscription.
@@ -221,9 +218,7 @@ func TestUnqueuedTicketsAreReported(t *testing.T) {
 	q.attempt(w, answer{Queued: true, Server: 1000})
 	began := q.now
 	for range 3 {
-		q.fx = effects{}
 		require.Same(t, q.inbox, q.attempt(w, answer{}).via)
-		require.True(t, q.fx.polls)
 		require.Equal(t, began, q.polling)
 		require.Equal(t, polling, w.state)
 		q.now = q.now.Add(time.Second)

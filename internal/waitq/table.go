@@ -8,7 +8,7 @@ import (
 )
 
 // A Table holds the queues of one Locker by lock key. It supplies each [Queue]
-// with a clock, a timer and a mutex, and carries out its effects.
+// with a clock, a timer, a mutex and an inbox.
 //
 // One mutex guards all queues and waiters. No callback runs and no other mutex
 // is taken while it is held: inboxes are read atomically and updated afterward.
@@ -22,14 +22,13 @@ type Table struct {
 	tokens  map[string]*Waiter // waiters that may receive a push
 	running map[string]*Waiter // served waiters whose function is watched
 	loads   loads
-	effects effects // of the current event; see commit
 }
 
 // entry is a queue that has a holder or waiters.
 type entry struct {
 	Queue
 	timer *time.Timer // wakes the head; allocated when first needed
-	fires time.Time   // zero if the timer is not set
+	fires time.Time   // when the timer is or was due
 }
 
 // entryPool recycles entries, since every uncontended acquisition needs one.
@@ -45,11 +44,12 @@ func (t *Table) update(key string, event func(q *Queue, now time.Time)) {
 			t.tokens, t.running = make(map[string]*Waiter), make(map[string]*Waiter)
 		}
 		e = entryPool.Get().(*entry)
-		e.poll, e.effects, e.load = t.Poll, &t.effects, t.loads.take(key)
+		e.poll, e.load = t.Poll, t.loads.take(key)
 		t.byKey[key] = e
 	}
-	event(&e.Queue, time.Now())
-	t.commit(key, e)
+	now := time.Now()
+	event(&e.Queue, now)
+	t.commit(key, e, now)
 }
 
 // Join appends w to the queue for its key.
@@ -89,20 +89,24 @@ func (t *Table) BeginAttempt(w *Waiter) (a Attempt) {
 // EndAttempt records the result of w's attempt a. If fatal is not nil, w should
 // stop waiting. If outage is not nil, the caller should log it.
 func (t *Table) EndAttempt(w *Waiter, a Attempt, r protocol.AcquireReply, err error) (fatal, outage error) {
-	var persistent bool
+	var polling time.Time
 	t.update(w.Key, func(q *Queue, now time.Time) {
-		persistent = !q.polling.IsZero() && now.Sub(q.polling) >= warnMisplacedAfter
 		fatal, outage = q.endAttempt(w, r, err, now), q.newOutage()
+		if polling = q.polling; w != q.head && w.due.After(now) { // rare; see spreadFailure
+			w.prepareSleep()
+			time.AfterFunc(w.due.Sub(now), w.signal)
+		}
 	})
+	if err != nil || r.Acquired || r.Queued || polling.IsZero() {
+		return fatal, outage
+	}
 	// A ticket that is not queued suggests that its inbox is subscribed on the
 	// wrong server. On a cluster, it usually means that the slot is moving.
-	switch {
-	case a.via == nil || err != nil || r.Acquired:
-	case r.Queued:
-		a.via.Queued(r.Sent)
-	case !t.Clustered || persistent && t.Inboxes.Of(w.Key) == a.via:
-		a.via.NotQueued(r.Sent)
+	in := t.Inboxes.Of(w.Key)
+	if in != nil && in == a.via && (!t.Clustered || time.Since(polling) >= warnMisplacedAfter) {
+		in.NotQueued(r.Sent)
 	}
+	in.Polls(polling)
 	return fatal, outage
 }
 
@@ -166,15 +170,13 @@ func (t *Table) ended(key, token string, event func(q *Queue, now time.Time)) {
 // left in the meantime, and whether it left with the lock. If w has left, the
 // caller must schedule any cleanup and then call SettleHandoff.
 func (t *Table) EndHandoff(w *Waiter, r protocol.ReleaseReply, err error) (gone, served bool) {
-	t.mu.Lock()
-	if w.gone {
-		defer t.mu.Unlock()
-		return true, w.served
-	}
-	w.handoffs--
-	w.queue.endHandoff(w, r, err, time.Now())
-	t.commit(w.Key, t.byKey[w.Key])
-	return false, false
+	t.update(w.Key, func(q *Queue, now time.Time) {
+		if gone, served = w.gone, w.served; !gone {
+			w.handoffs--
+			q.endHandoff(w, r, err, now)
+		}
+	})
+	return gone, served
 }
 
 // SettleHandoff completes a handoff to a waiter that has left.
@@ -208,8 +210,9 @@ func (t *Table) Pushed(token string, g Grant) bool {
 		t.mu.Unlock()
 		return false
 	}
-	w.queue.pushed(w, g, time.Now())
-	t.commit(w.Key, t.byKey[w.Key])
+	now := time.Now()
+	w.queue.pushed(w, g, now)
+	t.commit(w.Key, t.byKey[w.Key], now)
 	return true
 }
 
@@ -278,17 +281,14 @@ func (t *Table) Len() (queues, waiters int) {
 	return len(t.byKey), len(t.tokens) + len(t.running)
 }
 
-// commit completes an event on e. It discards e if it is empty, unlocks t.mu
-// and carries out the event's effects.
-func (t *Table) commit(key string, e *entry) {
-	fx, inbox, needsInbox, polling := t.effects, e.inbox, e.needsInbox(), e.polling
-	t.effects = effects{}
+// commit completes an event on e. It sets the timer, discards e if it is empty,
+// unlocks t.mu and updates the inbox.
+func (t *Table) commit(key string, e *entry, now time.Time) {
+	inbox, needsInbox := e.inbox, e.needsInbox()
 	if !needsInbox {
 		e.inbox, e.polling = nil, time.Time{}
 	}
-	if fx.timer > 0 {
-		t.setTimer(key, e, fx.timer)
-	}
+	t.setTimer(key, e, now)
 	if e.empty() {
 		delete(t.byKey, key)
 		t.loads.keep(key, e.load)
@@ -300,24 +300,12 @@ func (t *Table) commit(key string, e *entry) {
 	}
 	t.mu.Unlock()
 
-	if w := fx.wake; w != nil {
-		time.AfterFunc(fx.after, func() {
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			w.signal()
-		})
-	}
 	if !needsInbox {
 		inbox.Need(false)
-		return
-	}
-	if t.Clustered || inbox == nil {
+	} else if t.Clustered || inbox == nil {
 		if in := t.Inboxes.Of(key); in != inbox {
 			t.setInbox(key, in)
 		}
-	}
-	if fx.polls {
-		inbox.Polls(polling)
 	}
 }
 
@@ -337,36 +325,23 @@ func (t *Table) setInbox(key string, in *Inbox) {
 	}
 }
 
-// setTimer arranges to wake the head in d. A timer that fires earlier is left
-// to rearm itself, which saves a reset per grant when sections are short.
-func (t *Table) setTimer(key string, e *entry, d time.Duration) {
-	due := e.head.due
-	if !e.fires.IsZero() && !due.Before(e.fires) {
+// setTimer arranges to wake the head when it is due. The timer belongs to the
+// queue: a waiter would have to be woken to set its own, and most are served
+// before it fires. A timer that fires earlier is left to rearm itself, which saves
+// a reset per grant when sections are short.
+func (t *Table) setTimer(key string, e *entry, now time.Time) {
+	if e.head == nil || !e.head.due.After(now) || e.fires.After(now) && !e.head.due.Before(e.fires) {
 		return
 	}
-	e.fires = due
-	if e.timer != nil {
-		e.timer.Reset(d)
-	} else {
-		e.timer = time.AfterFunc(d, func() { t.onTimer(key) })
-	}
-}
-
-func (t *Table) onTimer(key string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e := t.byKey[key] // not necessarily the entry that set the timer
-	if e == nil {
+	if e.fires = e.head.due; e.timer != nil {
+		e.timer.Reset(e.fires.Sub(now))
 		return
 	}
-	e.fires = time.Time{}
-	w := e.head
-	if w == nil || w.due.IsZero() {
-		return
-	}
-	if d := time.Until(w.due); d > 0 {
-		t.setTimer(key, e, d)
-	} else {
-		w.signal()
-	}
+	e.timer = time.AfterFunc(e.fires.Sub(now), func() {
+		t.update(key, func(q *Queue, now time.Time) { // the entry may have been reused
+			if q.head != nil && !q.head.due.After(now) {
+				q.head.signal()
+			}
+		})
+	})
 }
