@@ -61,7 +61,7 @@ func (s settings) plan(t *testing.T, seed uint64) (p plan) {
 		return p
 	}
 	for i := range uint64(10_000) {
-		p = newPlan(seed + i<<32)
+		p = newPlan(seed + i<<32 + i)
 		if !slices.ContainsFunc(s.tags, func(tag string) bool { return !slices.Contains(p.tags(), tag) }) {
 			return p
 		}
