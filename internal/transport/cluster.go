@@ -64,7 +64,7 @@ func (c *cluster) pipelineFor(r route) *pipeline {
 	defer c.mu.Unlock()
 	p := c.pipelines[r]
 	if p == nil {
-		s := sender{client: c.client, log: c.log, mayRedirect: true, cluster: c, addr: r.addr}
+		s := sender{client: c.client, log: c.log, served: &c.loaded, mayRedirect: true, cluster: c, addr: r.addr}
 		p = r.lane.newPipeline(s, c.replicas, &c.coalescer)
 		c.pipelines[r] = p
 	}

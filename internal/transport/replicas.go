@@ -58,13 +58,14 @@ func needsAcknowledgement(c *Call, cmd *NoRetryCmd) (wrote bool) {
 	return wrote && cmd.err == nil
 }
 
-// waitError returns nil if enough replicas acknowledged.
+// waitError returns nil if enough replicas acknowledged. Servers and proxies
+// have many ways to refuse WAIT, so any reply but a count is a refusal.
 func (rp *replication) waitError(wait *NoRetryCmd) error {
 	n, err := wait.Int()
 	switch {
 	case err == nil && n >= rp.replicas:
 		return nil
-	case MaybeExecuted(err): // no reply, so the count is unknown
+	case wait.Err() != nil && !IsServerReply(err): // the count is unknown
 		return err
 	case err != nil:
 		return notReplicated(err.Error(), Classify(err))

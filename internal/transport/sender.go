@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -12,6 +13,7 @@ import (
 type sender struct {
 	client      Client
 	log         Log
+	served      *atomic.Bool // a request of the engine has succeeded
 	mayRedirect bool         // the client may resend a command to another server
 	background  bool         // see Request.Background
 	replicas    *replication // nil unless batches wait for replicas
@@ -96,6 +98,7 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 	default:
 		process(ctx, s.client, cmds, nil)
 	}
+	s.nameMissingPassword(ctx, cmds)
 	return cmds
 }
 

@@ -55,9 +55,12 @@ func TestServerMissingReplicas(t *testing.T) {
 		text string
 		wait time.Duration
 	}{
-		"none attached":   {nil, "", "0 of 1 replicas", timeout},
-		"WAIT is unknown": {[]redisserver.Option{redisserver.WithConfig("rename-command", "WAIT", "")}, "", "unknown command", 0},
-		"WAIT is refused": {nil, "-NOPERM this user has no permissions to run the 'wait' command\r\n", "NOPERM this user has no", 0},
+		"none attached":      {nil, "", "0 of 1 replicas", timeout},
+		"WAIT is unknown":    {[]redisserver.Option{redisserver.WithConfig("rename-command", "WAIT", "")}, "", "unknown command", 0},
+		"a proxy lacks WAIT": {nil, "-unsupported command 'wait'\r\n", "unsupported command", 0},
+		"unfamiliar refusal": {nil, "-ERR not here\r\n", "not here", 0},
+		"no count":           {nil, "+OK\r\n", "OK", 0},
+		"WAIT is refused":    {nil, "-NOPERM this user has no permissions to run the 'wait' command\r\n", "NOPERM this user has no", 0},
 	} {
 		t.Run(why, func(t *testing.T) {
 			r := newRig(t, how.opts...)
