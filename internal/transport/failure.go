@@ -114,5 +114,5 @@ var (
 	// errReplaced is the error of a call that a stallMonitor gave up on.
 	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | Late}
 	// errCrossed does not quote the reply, which may be the application's data.
-	errCrossed error = &failure{text: "the client returned the reply to another request", class: replyLost | Late}
+	errCrossed error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | Late}
 )

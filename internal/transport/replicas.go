@@ -156,6 +156,7 @@ func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cm
 			args[1] = cmds[i].writes.text
 			calls[j] = batch[i]
 			replays[j].Cmd = *redis.NewCmd(ctx, args...)
+			replays[j].tag = cmds[i].tag
 			replays[j].frozen = true // the node's hooks have already been applied
 		}
 		rp.process(ctx, primary, calls, replays)
