@@ -228,3 +228,36 @@ func TestQuorumOrderOfReadersIgnoresClocks(t *testing.T) {
 		}
 	})
 }
+
+// One process has many readers, and another writes without a break.
+func TestQuorumReadersOfOneProcessEnterTogether(t *testing.T) {
+	const readers = 100
+	for _, section := range []time.Duration{0, 20 * time.Millisecond} {
+		t.Run(section.String(), func(t *testing.T) {
+			inDegradedQuorum(t, 2, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
+				ctx, stop := context.WithCancel(t.Context())
+				var writer sync.WaitGroup
+				defer writer.Wait()
+				defer stop()
+				var log turnLog
+				writer.Go(func() { log.loop(ctx, t, slices.Repeat(lockers[:1], 2), 20*time.Millisecond, 0) })
+				writes := func() int {
+					log.mu.Lock()
+					defer log.mu.Unlock()
+					return len(log.workers)
+				}
+				time.Sleep(200 * time.Millisecond)
+
+				writesBefore, attemptsBefore := writes(), q.nodes[0].Requests(opAcquire)
+				fakeredis.Concurrently(readers, func(int) {
+					assert.NoError(t, lockers[1].WithLock(ctx, "a", time.Minute, func(context.Context, *redislock.Lock) error {
+						time.Sleep(section)
+						return nil
+					}, asReader))
+				})
+				require.LessOrEqual(t, writes()-writesBefore, 3)
+				require.Less(t, q.nodes[0].Requests(opAcquire)-attemptsBefore, 3*readers)
+			})
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -188,33 +189,37 @@ func TestQuorumServesWaitersInOrder(t *testing.T) {
 	})
 }
 
+// turnGrace is how long the nodes wait for a waiter that they have woken.
+const turnGrace = 2 * nodeTimeout
+
 func TestQuorumSkipsDeadAndFrozenWaiters(t *testing.T) {
-	for name, frozen := range map[string]bool{"dead": false, "frozen": true} {
+	const each = turnGrace + 20*time.Millisecond
+	for name, c := range map[string]struct {
+		ahead  int
+		frozen bool
+		limit  time.Duration
+	}{
+		"dead":        {50, false, 0},
+		"one frozen":  {1, true, each},
+		"some frozen": {3, true, 550 * time.Millisecond},
+		"many frozen": {20, true, defaultPollInterval + 20*each},
+	} {
 		t.Run(name, func(t *testing.T) {
 			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-				lock, limit := q.acquire("a", time.Minute), time.Duration(0)
-				for _, r := range q.nodes {
-					for i := range 3 {
-						_, err := r.ZAdd("{lock:a}:waiters:fence:queue", float64(i+1), fmt.Sprintf("token%d 60000 5 1 gone", i))
-						require.NoError(t, err)
-					}
-					if frozen {
-						limit = 550 * time.Millisecond
-						sub := r.Admin.Subscribe(t.Context(), "lock:inbox:gone")
-						defer sub.Close()
-						sub.Channel()
-					}
+				lock := q.acquire("a", time.Minute)
+				if die := q.addTickets(c.ahead); !c.frozen {
+					die()
 				}
-				synctest.Wait()
 				granted := q.enqueue(q.locker())
+				time.Sleep(7 * time.Second) // until its checks are rare
 				require.LessOrEqual(t, fakeredis.Elapsed(func() {
 					require.NoError(t, lock.Release(t.Context()))
-					if frozen {
+					if c.frozen {
 						_, err := q.TryAcquire(t.Context(), "a", time.Minute)
 						require.ErrorIs(t, err, redislock.ErrNotAcquired, "the lock is reserved")
 					}
 					require.NoError(t, (<-granted).Release(t.Context()))
-				}), limit)
+				}), c.limit)
 			})
 		})
 	}
@@ -246,13 +251,86 @@ func TestQuorumWaitersIgnoreFreeMinority(t *testing.T) {
 		waiters := []<-chan *redislock.Lock{
 			q.enqueue(q.locker(), shared), q.enqueue(q.locker(), shared), q.enqueue(q.locker()), q.enqueue(q.locker()),
 		}
+		time.Sleep(5 * time.Second)
 		before := q.nodes[2].Requests(opAcquire)
-		time.Sleep(2 * time.Second)
-		require.Less(t, q.nodes[2].Requests(opAcquire)-before, 80, "the waiters keep waking each other")
+		time.Sleep(2 * defaultPollInterval)
+		require.Less(t, q.nodes[2].Requests(opAcquire)-before, 25, "the waiters keep waking each other")
 		require.NoError(t, lock.Release(t.Context()))
 		for _, granted := range waiters {
 			require.NoError(t, (<-granted).Release(t.Context()))
 		}
+	})
+}
+
+// addTickets queues waiters that never retry, ahead of all later ones. They
+// count as alive until the returned function is called.
+func (q *fakeQuorum) addTickets(n int) (die func()) {
+	var subs []*redis.PubSub
+	for _, r := range q.nodes {
+		for i := range n {
+			_, err := r.ZAdd("{lock:a}:waiters:fence:queue", float64(i+1), fmt.Sprintf("token%d 60000 5 1 gone", i))
+			require.NoError(q.t, err)
+		}
+		sub := r.Admin.Subscribe(q.t.Context(), "lock:inbox:gone")
+		sub.Channel()
+		subs = append(subs, sub)
+	}
+	synctest.Wait()
+	die = sync.OnceFunc(func() {
+		for _, sub := range subs {
+			sub.Close()
+		}
+		synctest.Wait()
+	})
+	q.t.Cleanup(die)
+	return die
+}
+
+func TestQuorumWaiterOutlivesHolderAndWaiters(t *testing.T) {
+	for dead, limit := range map[int]time.Duration{0: 10 * time.Millisecond, 6: 100 * time.Millisecond, 50: defaultPollInterval} {
+		t.Run(fmt.Sprint(dead), func(t *testing.T) {
+			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+				const lease = 20 * time.Second
+				q.acquire("a", lease)
+				die := q.addTickets(dead)
+				granted := q.enqueue(q.locker())
+				time.Sleep(lease - time.Second - time.Millisecond)
+				die()
+				require.LessOrEqual(t, fakeredis.Elapsed(func() { <-granted }), limit)
+			})
+		})
+	}
+}
+
+// Another library deletes its keys, and wakes nobody.
+func TestQuorumWaitersNoticeSilentRelease(t *testing.T) {
+	const limit = 5 * time.Second
+	for held := 100 * time.Millisecond; held < limit-limit/10; held += 430 * time.Millisecond {
+		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+			for _, r := range q.nodes {
+				r.TakeOver("lock:a")
+			}
+			q.addTickets(1)
+			waiter := waitFor(t.Context(), q.locker(), "a", time.Minute, redislock.WithWait(limit))
+			time.Sleep(held)
+			for _, r := range q.nodes {
+				r.Del("lock:a")
+			}
+			released := time.Now()
+			got := <-waiter
+			require.NoError(t, got.err, "held for %s", held)
+			require.LessOrEqual(t, got.at.Sub(released), held+turnGrace+10*time.Millisecond)
+		})
+	}
+}
+
+// The first two refusals report very different leases.
+func TestQuorumWaiterTimesItsCheckByAllNodes(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.nodes[0].TakeOver("lock:a")
+		q.acquire("a", 8*time.Second)
+		q.nodes[2].SetRTT(time.Millisecond)
+		require.InDelta(t, 8*time.Second, fakeredis.Elapsed(func() { <-q.enqueue(q.locker()) }), float64(20*time.Millisecond))
 	})
 }
 
