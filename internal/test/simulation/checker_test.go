@@ -32,6 +32,7 @@ type checker struct {
 	acquisitions    int
 	completions     []time.Time
 	inTime, tooLate int // served calls, by how the work after the lock ended
+	standby         standbyRecord
 	violations      []violation
 	trace           trace
 }

@@ -31,6 +31,7 @@
 //	outage    no lock is lost if Redis recovers before the lease ends
 //	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins
+//	standby   after faults, every tick is completed once and somebody leads
 //
 // Under go test, scheduling varies between runs. The simulate command makes
 // each seed exactly reproducible.

@@ -22,12 +22,13 @@ const (
 	stallWorld    worldKind = "stall"    // they arrive slowly, but one holder outlasts them
 	outageWorld   worldKind = "outage"   // Redis is busy for much of a lease
 	setsWorld     worldKind = "sets"     // all workers try one set at once
+	standbyWorld  worldKind = "standby"  // processes share a scheduled job and an election
 )
 
 // rotation assigns kinds to consecutive seeds. Those that vary most recur.
 var rotation = []worldKind{
 	mixedWorld, setsWorld, orderWorld, outageWorld, shutdownWorld, operatorWorld, hotWorld,
-	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld,
+	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld, standbyWorld,
 }
 
 var scenarios = map[worldKind]struct {
@@ -46,6 +47,7 @@ var scenarios = map[worldKind]struct {
 	stallWorld:    {(*plan).stall, (*worker).runArrivals},
 	outageWorld:   {(*plan).outage, (*worker).runLoop},
 	setsWorld:     {(*plan).sets, (*worker).runRaces},
+	standbyWorld:  {(*plan).standby, (*worker).runStandby},
 }
 
 // deploy picks one of the given deployments, and clocks for its servers.

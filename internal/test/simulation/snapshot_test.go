@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -20,6 +21,9 @@ const (
 )
 
 func isMarker(token string) bool { return strings.Contains(token, ":") }
+
+// forever is the lifetime of a key without expiry, such as the record of a tick.
+const forever = 100 * 365 * 24 * time.Hour
 
 // An entry is the content of a key.
 type entry struct {
@@ -108,7 +112,7 @@ func (i *instance) read(keys ...string) snapshot {
 		default:
 			continue
 		}
-		e.until = s.at.Add(i.mini.TTL(key))
+		e.until = s.at.Add(cmp.Or(i.mini.TTL(key), forever))
 		s.entries[key] = e
 	}
 	return s
