@@ -85,7 +85,8 @@
 //
 // # See also
 //
-// Package [github.com/redislock/redislock/leader] elects a leader, and
+// Package [github.com/redislock/redislock/schedule] runs a recurring job on one
+// host, [github.com/redislock/redislock/leader] elects a leader, and
 // [github.com/redislock/redislock/redislocktest] provides an in-memory Redis for
 // tests. The manual is at https://github.com/redislock/redislock#documentation.
 package redislock

@@ -1,5 +1,5 @@
-// Cron runs a job once per second across three replicas whose clocks differ. The
-// first replica's job fails, so another one takes over each tick that it starts.
+// Cron runs a job on three replicas, from a cron expression in a time zone. The
+// first attempt at each tick fails, so another replica takes it over.
 package main
 
 import (
@@ -7,13 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"sync"
 	"time"
+	_ "time/tzdata" // for systems without a zone database
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
+	"github.com/robfig/cron/v3"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/schedule"
 )
 
 func main() {
@@ -25,26 +29,54 @@ func main() {
 	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer client.Close()
 
-	start := time.Now().Truncate(time.Second)
+	// A field for seconds keeps the demonstration short. For the usual five
+	// fields, call cron.ParseStandard.
+	parser := cron.NewParser(cron.Second | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow)
+	ticks, err := parser.Parse("CRON_TZ=Europe/Berlin * * * * * *")
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, shutDown := context.WithCancel(context.Background())
+	defer shutDown()
+	reports := &reporter{wanted: 3, finished: shutDown}
 	var replicas sync.WaitGroup
 	for host := range 3 {
-		replicas.Go(func() { runReplica(redislock.New(client), host, start) })
+		replicas.Go(func() {
+			locker := redislock.New(client, redislock.WithLogger(slog.With("host", host)))
+			err := schedule.Run(ctx, locker, "report", ticks, 10*time.Second, reports.write)
+			if !errors.Is(err, context.Canceled) {
+				log.Fatal(err)
+			}
+		})
 	}
 	replicas.Wait()
 }
 
-func runReplica(locker *redislock.Locker, host int, start time.Time) {
-	skew := time.Duration(host) * 150 * time.Millisecond
-	for n := 1; n <= 3; n++ {
-		tick := start.Add(time.Duration(n) * time.Second)
-		time.Sleep(time.Until(tick) + skew)
-		ran, err := locker.Once(context.Background(), "report", tick, 10*time.Second, func(context.Context, *redislock.Lock) error {
-			if host == 0 {
-				return errors.New("disk full")
-			}
-			fmt.Println("report", n, "is done")
-			return nil
-		})
-		log.Printf("host %d, tick %d: ran=%t err=%v", host, n, ran, err)
+// A reporter stands for the storage that the replicas share.
+type reporter struct {
+	wanted   int
+	finished func()
+
+	mu      sync.Mutex
+	tried   time.Time
+	written int
+}
+
+func (r *reporter) write(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return err
 	}
+	if !tick.Equal(r.tried) {
+		r.tried = tick
+		return errors.New("disk full")
+	}
+	r.written++
+	fmt.Println("report", r.written, "is done")
+	if r.written == r.wanted {
+		r.finished()
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -39,7 +40,7 @@ func main() {
 	}
 	client := redis.NewClient(&redis.Options{Addr: *addr})
 	defer client.Close()
-	locker := redislock.New(client)
+	locker := redislock.New(client, redislock.WithLogger(slog.Default()))
 	if *name != "" {
 		runReplica(locker, *name)
 		return

@@ -1,42 +1,64 @@
-// Package schedulers shows how replicas share a job with gocron v2 and
-// robfig/cron v3.
-//
-// Each scheduler fires by its own clock, so rounding that clock to the period
-// gives all hosts the same tick, however far apart their clocks are.
+// Package schedulers shows how replicas share a job that has a cron expression,
+// with package schedule and with gocron v2. docs/scheduling.md quotes it.
 package schedulers
 
 import (
 	"context"
-	"log"
+	"errors"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
 	"github.com/robfig/cron/v3"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/schedule"
 )
 
 // A Job must return an error if it stops because ctx has ended.
-type Job = func(ctx context.Context, lock *redislock.Lock) error
+type Job = func(ctx context.Context, tick time.Time, lock *redislock.Lock) error
 
-// AddToGocron runs job every five minutes on one replica. Its context ends when
-// the lock is lost or s shuts down.
-func AddToGocron(s gocron.Scheduler, locker *redislock.Locker, job Job) (gocron.Job, error) {
-	return s.NewJob(gocron.CronJob("*/5 * * * *", false), gocron.NewTask(func(ctx context.Context) {
-		tick := time.Now().Round(5 * time.Minute)
-		if _, err := locker.Once(ctx, "report", tick, 30*time.Second, job); err != nil {
-			log.Print(err)
+const daily = "CRON_TZ=Europe/Berlin 30 4 * * *"
+
+// RunDaily runs report on one replica each morning, until ctx ends.
+func RunDaily(ctx context.Context, locker *redislock.Locker, report Job) error {
+	ticks, err := cron.ParseStandard(daily)
+	if err != nil {
+		return err
+	}
+	return schedule.Run(ctx, locker, "report", ticks, 30*time.Second, report)
+}
+
+// RunByHand runs report now. It waits for a scheduled run, and neither reads nor
+// changes the record of ticks.
+func RunByHand(ctx context.Context, locker *redislock.Locker, report Job) error {
+	return locker.WithLock(ctx, "report", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
+		return report(ctx, time.Now(), lock)
+	})
+}
+
+// AddToGocron is like RunDaily, but s starts the task and receives its errors.
+func AddToGocron(s gocron.Scheduler, locker *redislock.Locker, report Job) (gocron.Job, error) {
+	ticks, err := cron.ParseStandard(daily)
+	if err != nil {
+		return nil, err
+	}
+	return s.NewJob(gocron.CronJob(daily, false), gocron.NewTask(func(ctx context.Context) error {
+		tick := lastTick(ticks, time.Now())
+		if tick.IsZero() {
+			return errors.New("report: no run was due in the last hour")
 		}
+		_, err := locker.Once(ctx, "report", tick, 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
+			return report(ctx, tick, lock)
+		}, redislock.WithWait(time.Until(ticks.Next(tick))))
+		return err
 	}))
 }
 
-// AddToCron runs job every five minutes on one replica. Its context ends when
-// the lock is lost or ctx ends.
-func AddToCron(ctx context.Context, c *cron.Cron, locker *redislock.Locker, job Job) (cron.EntryID, error) {
-	return c.AddFunc("*/5 * * * *", func() {
-		tick := time.Now().Round(5 * time.Minute)
-		if _, err := locker.Once(ctx, "report", tick, 30*time.Second, job); err != nil {
-			log.Print(err)
-		}
-	})
+// lastTick returns the newest tick of the last hour, or the zero time. It allows
+// for a timer that fires up to a second early.
+func lastTick(ticks cron.Schedule, now time.Time) (last time.Time) {
+	for t := ticks.Next(now.Add(-time.Hour)); !t.IsZero() && t.Sub(now) < time.Second; t = ticks.Next(t) {
+		last = t
+	}
+	return last
 }

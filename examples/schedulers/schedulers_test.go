@@ -2,10 +2,13 @@ package schedulers
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/go-co-op/gocron/v2"
 	"github.com/google/uuid"
@@ -15,9 +18,36 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/leader"
 	"github.com/redislock/redislock/redislocktest"
+	"github.com/redislock/redislock/schedule"
 )
 
-const period = 5 * time.Minute
+const day = 24 * time.Hour
+
+// A journal records the ticks that its job is called with.
+type journal struct {
+	mu    sync.Mutex
+	ticks []string
+}
+
+func (j *journal) job(_ context.Context, tick time.Time, _ *redislock.Lock) error {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.ticks = append(j.ticks, tick.In(berlin).Format("Jan 2 15:04 MST"))
+	return err
+}
+
+func (j *journal) read() []string {
+	synctest.Wait()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.ticks
+}
+
+// sleepUntil moves the bubble's clock, which starts in 2000, to a time in UTC.
+func sleepUntil(month time.Month, day, hour, minute int) {
+	time.Sleep(time.Until(time.Date(2000, month, day, hour, minute, 0, 0, time.UTC)))
+}
 
 func startGocron(t *testing.T, opt gocron.SchedulerOption) gocron.Scheduler {
 	s, err := gocron.NewScheduler(opt)
@@ -27,53 +57,96 @@ func startGocron(t *testing.T, opt gocron.SchedulerOption) gocron.Scheduler {
 	return s
 }
 
-// schedulers maps each library to a function that schedules job to start late
-// by delay.
-var schedulers = map[string]func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job){
-	"gocron": func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job) {
-		late := gocron.WithEventListeners(gocron.BeforeJobRuns(func(uuid.UUID, string) { time.Sleep(delay) }))
-		_, err := AddToGocron(startGocron(t, gocron.WithGlobalJobOptions(late)), lk, job)
-		require.NoError(t, err)
-	},
-	"cron": func(t *testing.T, lk *redislock.Locker, delay time.Duration, job Job) {
-		c := cron.New(cron.WithChain(func(j cron.Job) cron.Job {
-			return cron.FuncJob(func() { time.Sleep(delay); j.Run() })
-		}))
-		_, err := AddToCron(t.Context(), c, lk, job)
-		require.NoError(t, err)
-		c.Start()
-		t.Cleanup(func() { <-c.Stop().Done() })
-	},
-}
-
-func TestEachTickCompletesOnce(t *testing.T) {
-	for name, start := range schedulers {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := redislocktest.New(t)
-				var started, completed atomic.Int32
-				causes := make(chan error, 1)
-				for i := range time.Duration(3) {
-					start(t, redislock.New(r.Client()), i*period/6, func(ctx context.Context, _ *redislock.Lock) error {
-						if started.Add(1) == 4 {
-							r.Lose("report")
-							<-ctx.Done()
-							causes <- context.Cause(ctx)
-							return ctx.Err()
-						}
-						completed.Add(1)
-						return nil
-					})
-				}
-				time.Sleep(period / 2)
-				for tick := 1; tick <= 10; tick++ {
-					time.Sleep(period)
-					require.EqualValues(t, tick, completed.Load())
-				}
-				require.ErrorIs(t, <-causes, redislock.ErrLost)
-			})
+func TestTicksThroughDaylightSaving(t *testing.T) {
+	const night, hourly = "CRON_TZ=Europe/Berlin 30 2 * * *", "CRON_TZ=Europe/Berlin 0 1-4 26,29 * *"
+	for _, c := range []struct {
+		expression string
+		month      time.Month
+		day        int // before the change
+		want       []string
+	}{
+		{daily, time.March, 25, []string{"Mar 25 04:30 CET", "Mar 26 04:30 CEST", "Mar 27 04:30 CEST"}},
+		{daily, time.October, 28, []string{"Oct 28 04:30 CEST", "Oct 29 04:30 CET", "Oct 30 04:30 CET"}},
+		{night, time.March, 25, []string{"Mar 25 02:30 CET", "Mar 27 02:30 CEST"}},
+		{night, time.October, 28, []string{"Oct 28 02:30 CEST", "Oct 29 02:30 CEST", "Oct 29 02:30 CET", "Oct 30 02:30 CET"}},
+		{hourly, time.March, 25, []string{"Mar 26 01:00 CET", "Mar 26 03:00 CEST", "Mar 26 04:00 CEST"}},
+		{hourly, time.October, 28, []string{"Oct 29 01:00 CEST", "Oct 29 02:00 CEST", "Oct 29 02:00 CET", "Oct 29 03:00 CET", "Oct 29 04:00 CET"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			sleepUntil(c.month, c.day, 0, 0)
+			r, j := redislocktest.New(t), new(journal)
+			ticks, err := cron.ParseStandard(c.expression)
+			require.NoError(t, err)
+			for range 3 {
+				go schedule.Run(t.Context(), redislock.New(r.Client()), "report", ticks, time.Minute, j.job)
+			}
+			time.Sleep(3 * day)
+			require.Equal(t, c.want, j.read())
 		})
 	}
+}
+
+func TestRelativeExpressionIsRejected(t *testing.T) {
+	locker := redislocktest.New(t).Locker()
+	for _, expression := range []string{"@every 2s", "@every 5m", "@every 24h"} {
+		ticks, err := cron.ParseStandard(expression)
+		require.NoError(t, err)
+		require.ErrorContains(t, schedule.Run(t.Context(), locker, "report", ticks, time.Minute, new(journal).job), "schedule.Every")
+	}
+}
+
+func TestRunByHandLeavesScheduleAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, j := redislocktest.New(t), new(journal)
+		go RunDaily(t.Context(), r.Locker(), j.job)
+		sleepUntil(time.January, 1, 3, 29)
+		require.NoError(t, RunByHand(t.Context(), r.Locker(), j.job))
+		sleepUntil(time.January, 1, 3, 31)
+		require.NoError(t, RunByHand(t.Context(), r.Locker(), j.job))
+		require.Equal(t, []string{"Jan 1 04:29 CET", "Jan 1 04:30 CET", "Jan 1 04:31 CET"}, j.read())
+	})
+}
+
+func TestGocronHostsShareTicks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, j := redislocktest.New(t), new(journal)
+		errs, errFirst := make(chan error, 100), errors.New("the first run fails")
+		var started atomic.Int32
+		var jobs []gocron.Job
+		for _, delay := range []time.Duration{0, 40 * time.Second, 59 * time.Minute} {
+			s := startGocron(t, gocron.WithGlobalJobOptions(gocron.WithEventListeners(
+				gocron.BeforeJobRuns(func(uuid.UUID, string) { time.Sleep(delay) }),
+				gocron.AfterJobRunsWithError(func(_ uuid.UUID, _ string, err error) { errs <- err }),
+			)))
+			job, err := AddToGocron(s, redislock.New(r.Client()), func(ctx context.Context, tick time.Time, lock *redislock.Lock) error {
+				if started.Add(1) == 1 {
+					return errFirst
+				}
+				return j.job(ctx, tick, lock)
+			})
+			require.NoError(t, err)
+			jobs = append(jobs, job)
+		}
+		sleepUntil(time.January, 1, 23, 0)
+		require.ErrorIs(t, <-errs, errFirst)
+		require.NoError(t, jobs[0].RunNow())
+		require.ErrorContains(t, <-errs, "no run was due")
+		time.Sleep(2 * day)
+		require.Equal(t, []string{"Jan 1 04:30 CET", "Jan 2 04:30 CET", "Jan 3 04:30 CET"}, j.read())
+		require.Empty(t, errs)
+	})
+}
+
+func TestLastTick(t *testing.T) {
+	ticks, err := cron.ParseStandard("CRON_TZ=UTC */5 0 * * *")
+	require.NoError(t, err)
+	midnight := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+	for now, want := range map[time.Duration]time.Duration{
+		-time.Millisecond: 0, 4*time.Minute + 59*time.Second: 0, 5 * time.Minute: 5 * time.Minute, 114 * time.Minute: 55 * time.Minute,
+	} {
+		require.Equal(t, want, lastTick(ticks, midnight.Add(now)).Sub(midnight))
+	}
+	require.Zero(t, lastTick(ticks, midnight.Add(115*time.Minute)))
 }
 
 func TestElectionIsGocronElector(t *testing.T) {

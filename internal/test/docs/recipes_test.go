@@ -18,11 +18,10 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
-	"github.com/redislock/redislock/leader"
 	"github.com/redislock/redislock/redislocktest"
 )
 
-// docs/recipes.md quotes the functions below and those in examples/schedulers.
+// docs/recipes.md quotes the functions below and those in examples/recipes.
 
 func exportUnlessBusy(ctx context.Context, locker *redislock.Locker, export func(ctx context.Context) error) error {
 	ran := false
@@ -42,18 +41,6 @@ func finishPacking(ctx context.Context, locker *redislock.Locker, order string, 
 		defer cancel()
 		return pack(held)
 	})
-}
-
-func sendDigest(ctx context.Context, locker *redislock.Locker, send func(context.Context) error) (ran bool, err error) {
-	tick := time.Now().Truncate(time.Hour)
-	return locker.Once(ctx, "digest", tick, 30*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
-		return send(ctx)
-	})
-}
-
-func runIndexer(ctx context.Context, locker *redislock.Locker, host string, index func(ctx context.Context, term int64) error) error {
-	election := leader.New(locker, "indexer", 15*time.Second, redislock.WithMetadata(host))
-	return election.Run(ctx, index)
 }
 
 func handOver(ctx context.Context, locker *redislock.Locker, lock *redislock.Lock, send func(ctx context.Context, name, token string) error) error {
@@ -218,27 +205,6 @@ func TestRecipeHandOverHasOneReceiver(t *testing.T) {
 		}))
 		require.ErrorIs(t, <-results, redislock.ErrNotHeld)
 		require.NoError(t, <-results)
-	})
-}
-
-func TestRecipeOncePerTick(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-		for i := range 7 {
-			ran, err := sendDigest(t.Context(), r.Locker(), func(context.Context) error { return nil })
-			require.NoError(t, err)
-			require.Equal(t, i%3 == 0, ran)
-			time.Sleep(20 * time.Minute)
-		}
-	})
-}
-
-func TestRecipeLeader(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-		r.Hold("indexer")
-		time.AfterFunc(time.Minute, func() { r.Free("indexer") })
-		began, done := time.Now(), errors.New("done")
-		require.Equal(t, done, runIndexer(t.Context(), r.Locker(), "host-1", func(context.Context, int64) error { return done }))
-		require.Equal(t, time.Minute, time.Since(began))
 	})
 }
 
