@@ -115,7 +115,7 @@ func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(c
 	case elected, errors.Is(err, redislock.ErrNotAcquired):
 		host.Served()
 	case ctx.Err() == nil:
-		return 0, host.Failed("redislock: a campaign fails; trying again", err)
+		return 0, host.Failed(err, "redislock: a campaign fails; trying again")
 	}
 	if errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld) {
 		return led, nil

@@ -158,7 +158,7 @@ func (r *runner) retry(ctx context.Context, limit time.Time, request func() erro
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err := r.host.Failed("redislock: a scheduled job cannot start; trying again", err); err != nil {
+		if err := r.host.Failed(err, "redislock: a scheduled job cannot start; trying again"); err != nil {
 			return err
 		}
 		transport.Sleep(ctx, min(backoff.Next(), r.until(limit)))

@@ -32,7 +32,7 @@ func (h *Host) Served() { h.admitted, h.failing = true, false }
 
 // Failed records that a request failed with err. It returns err if waiting
 // cannot fix that. Otherwise it logs warning, once for each series of failures.
-func (h *Host) Failed(warning string, err error) error {
+func (h *Host) Failed(err error, warning string) error {
 	if h.isPermanent(err) {
 		return err
 	}
