@@ -46,6 +46,12 @@ var faults = []fault{
 			}
 			terms := make(`},
 	}},
+	{"a completed tick runs again", "standby", []patch{
+		{"once.go", "return last < tick, nil", "return last <= tick, nil"},
+	}},
+	{"missed ticks are made up", "standby", []patch{
+		{"schedule/run.go", "newestDue(r.schedule, tick, now)", "newestDue(r.schedule, tick, tick)"},
+	}},
 	{"fences follow the clock alone", "mixed,single", []patch{
 		{"lua/lib/mint.lua", "last >= tonumber(fence)", "false"},
 	}},
