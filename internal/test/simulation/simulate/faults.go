@@ -67,7 +67,16 @@ var faults = []fault{
 	}},
 
 	{"an overloaded queue serves waiters that are about to leave", "overload", []patch{
-		{"internal/waitq/overload.go", "o.misses < overloadMisses", "true"},
+		{"internal/waitq/overload.go", "l.strikes >= overloadStrikes", "false"},
+	}},
+	{"an overloaded queue leaves no time for work after the lock", "overload", []patch{
+		{"internal/waitq/overload.go", "end.After(bestEnd)", "best == nil || bestEnd.Sub(now) < bestEnd.Sub(best.joined)/6"},
+	}},
+	{"one slow holder counts as overload", "stall", []patch{
+		{"internal/waitq/overload.go", "!l.stuck", "true"},
+	}},
+	{"a backlog shuts other processes out of a semaphore", "hot,limited", []patch{
+		{"internal/waitq/shared.go", "fits := func(", "head.arrival = 1\nfits := func("},
 	}},
 	{"a canceled call returns before its withdrawal", "shutdown,single", []patch{
 		{"acquire.go", "a.awaitWithdrawal(failedAt)", "_ = failedAt"},
