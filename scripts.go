@@ -23,13 +23,7 @@ var sources embed.FS
 //	break     removes the holder and serves the queue
 //	check     tries every command that the others call
 //
-// Those in lua/quorum run on the nodes of a quorum. They wrap acquire, release and
-// keep to make waiters take turns, and add:
-//
-//	raise     writes a quorum's fence back to a node
-//	retake    takes a free node for a quorum's holder
-//	handback  returns a vote that won no majority
-//
-// Each file documents its keys, arguments and replies, which internal/protocol
-// encodes. The rules that several scripts share are in lua/lib.
+// Those in lua/shared serve a lock that is shared, and those in lua/quorum run on
+// the nodes of a quorum. Each file documents its keys, arguments and replies, which
+// internal/protocol encodes. docs/scripts.md is a guide to them.
 var scripts = protocol.Load(sources)

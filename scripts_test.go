@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"bytes"
 	"io/fs"
 	"maps"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
+	"github.com/yuin/gopher-lua/parse"
 
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -50,6 +52,55 @@ func TestScriptIncludesAreResolvedOnce(t *testing.T) {
 		require.NotContains(t, text, "include", name)
 	}
 	require.Panics(t, func() { protocol.Load(fstest.MapFS{"lua/a.lua": {Data: []byte("-- include: nothing")}}) })
+}
+
+// The code before an include must be complete, or the include is inside a block.
+func TestScriptIncludesStandAtTheTopLevel(t *testing.T) {
+	for file := range luaFiles(t) {
+		text, err := sources.ReadFile(file)
+		require.NoError(t, err)
+		for _, at := range regexp.MustCompile(`-- include: \w+`).FindAllIndex(text, -1) {
+			_, err := parse.Parse(bytes.NewReader(text[:at[0]]), file)
+			require.NoError(t, err, "%s: %s", file, text[at[0]:at[1]])
+		}
+	}
+	_, err := protocol.Expand(fstest.MapFS{
+		"lua/a.lua":     {Data: []byte("do\n  -- include: b\nend\n")},
+		"lua/lib/b.lua": {},
+	}, "a")
+	require.ErrorContains(t, err, "lua/a.lua:2")
+}
+
+// make script relies on this to explain a line number in an error.
+func TestScriptLinesLeadBackToTheirFiles(t *testing.T) {
+	for _, name := range scriptNames(t) {
+		lines, err := protocol.Expand(sources, name)
+		require.NoError(t, err)
+		sent := slices.Collect(strings.Lines(scripts[name].Source))
+		require.Len(t, lines, len(sent), name)
+		for i, line := range lines {
+			text, err := sources.ReadFile(line.File)
+			require.NoError(t, err)
+			require.Equal(t, strings.SplitAfter(string(text), "\n")[line.Number-1], sent[i], "%s:%d", name, i+1)
+		}
+	}
+}
+
+func TestScriptsNameEachArgumentOnce(t *testing.T) {
+	naming := regexp.MustCompile(`^\s*(local [\w, ]+|\w+) = `)
+	for file, text := range luaFiles(t) {
+		if strings.HasPrefix(file, "lua/lib/") {
+			require.NotContains(t, text, "ARGV", "%s: pass the argument on", file)
+		}
+		named := make(map[string]bool)
+		for line := range strings.Lines(text) {
+			for _, use := range regexp.MustCompile(`ARGV(\[\d+\])?`).FindAllString(line, -1) {
+				require.Regexp(t, naming, line, file)
+				require.True(t, use != "ARGV" && !named[use], "%s: %s", file, line)
+				named[use] = true
+			}
+		}
+	}
 }
 
 // luacheck finds undefined names, which Redis reports only when a script

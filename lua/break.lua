@@ -1,13 +1,24 @@
 -- Takes the lock from its holders at once, or removes their marker, and serves the
 -- queue.
+--
+-- Keys: lock, fence, queue, leases, holders, or the lock alone.
+-- Reply: "DONE", or "NOT_HELD" if the target no longer holds the lock.
 
+-- The lengths locate the prefix in the key, as in a ticket.
+local seen, retention, prefix_length, name_length = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+
+-- include: reply
+-- include: absent
 -- include: target
 -- include: pass
 
+local current = redis.pcall('GET', KEYS[1])
+if failed(current) then return refused('GET', current) end
+local target, tokens = find_target(current, seen)
 if current ~= target and current ~= 'kept:' .. target and current ~= 'revoked:' .. target then
-  return not_held('0')
+  return answer(seen, not_held(NOT_HELD))
 end
-if since and KEYS[4] then redis.call('DEL', KEYS[4], KEYS[5]) end
+if shared_since(current) and KEYS[4] then redis.call('DEL', KEYS[4], KEYS[5]) end
 pass_on(retention)
-notify_holders()
-return '1'
+notify_holders(tokens, prefix_length, name_length)
+return answer(seen, DONE)

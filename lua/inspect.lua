@@ -15,7 +15,7 @@ local token = ARGV[1]
 
 local value = redis.pcall('GET', KEYS[1])
 if failed(value) then return refused('GET', value) end
-local left, fence = redis.call('PTTL', KEYS[1]), KEYS[2] and last_fence() or 0
+local left, fence = redis.call('PTTL', KEYS[1]), last_fence() or 0
 local since, revoked = shared_since(value)
 if since then
   local lease = token and select(2, standing(value, token))

@@ -4,87 +4,77 @@
 --
 -- Keys: lock, fence, queue, leases, holders. While a cluster moves the slot the
 -- queue is missing, and waiters find the free lock by retrying.
--- Replies, where found is 1, or 2 if the lock was revoked:
---   "0"                                the token does not hold the lock
---   found                              released
---   "found 1 fence time[ holders]"     the successor holds the lock
---   "found 2 left time fence holder"   another waiter does; the successor is queued
---   "found 3 left time fence holder"   likewise, but no successor is queued
+-- Replies, where code is DONE, or REVOKED if the lock was revoked:
+--   "NOT_HELD time fence exclusive"            see evidence.lua
+--   "code"                                     released
+--   "code NEXT_GRANTED fence time[ holders]"   the successor holds the lock
+--   "code NEXT_QUEUED left time fence holder"  another waiter does; see successor.lua
+--   "code NEXT_PASSED left time fence holder"  likewise, but no successor is queued
 
 local token, retention = ARGV[1], ARGV[2]
 -- Optional: the token's own ticket to withdraw, the ticket of the next waiter in
 -- the caller's process, and the queue's lifetime ('0' if that waiter has no inbox).
-local ticket, successor, lifetime = ARGV[3], ARGV[4], ARGV[5]
+local ticket, successor, lifetime = ARGV[3] or '', ARGV[4] or '', ARGV[5]
 
+-- include: reply
 -- include: value
 
-local current = redis.pcall('GET', KEYS[1])
+-- 1. The token holds the lock, and nobody waits.
 
--- The common case returns early, because Redis rebuilds every function below on
--- each run.
-local plain = not ticket and KEYS[3] and type(current) == 'string'
-if plain and owns(current, token) and redis.pcall('EXISTS', KEYS[3]) == 0 then
+local current = redis.pcall('GET', KEYS[1])
+local held = owns(current, token)
+if held and ticket == '' and successor == '' and (not KEYS[3] or redis.pcall('EXISTS', KEYS[3]) == 0) then
   redis.call('DEL', KEYS[1])
-  return 1
+  return answer(token, DONE)
 end
 
--- include: evidence
--- include: standing
+-- 2. The token holds the lock, and the first waiter wants it for itself.
+
 -- include: serve
+-- include: successor
 
 if failed(current) then return refused('GET', current) end
 withdraw(ticket)
-local state, shared = standing(current, token)
-local found = state == 'held' and 1 or '2'
+local own = successor ~= '' and parse_ticket(successor) or nil
 
--- While other shared holders remain, a released permit or a withdrawn ticket may
--- let waiters in.
-local since, revoked = shared_since(current)
-local others_expired = false
-if since and KEYS[4] then
-  local allowed, holders = pcall(count_holders)
-  if shared and holders == 1 then
-    local readable, left = pcall(lease_at, 0)
-    others_expired = readable and left <= 0
-    -- The last holder leaves the marker to the code below. While the slot is
-    -- migrating, a script cannot touch a key again once it has emptied it.
-    redis.call('DEL', KEYS[4], KEYS[5])
-  elseif shared then
-    remove_holder(token)
-  elseif allowed and holders > 0 then
-    -- An expired lease would come back to life if the clock stepped back.
-    pcall(remove_holder, token)
-  end
-  if shared and allowed then holders = holders - 1 end
-  if allowed and holders > 0 and not revoked then serve(holders, retention) end
-  if state and holders ~= 0 then return found end
-end
-if not state then return not_found(current) end
-
--- An expired holder may have been a frozen waiter, with others behind it. Free the
--- lock and wake the waiters, so that they register again (roll.lua). As after any
--- expiry, they cannot do so while the slot is migrating.
-if others_expired then
-  -- include: heir
-  if first_waiter() then
+-- Returns the reply, given the waiter that got the lock and how to describe it to
+-- the successor. If no waiter did, it deletes the lock.
+local function finish(code, holder, left, description)
+  if not holder then
     redis.call('DEL', KEYS[1])
-    announce_lease('0', -1)
-    return found
+    return code
   end
+  if own and own.grant then return code .. ' ' .. NEXT_GRANTED .. ' ' .. own.grant end
+  left, description = own and own.retry or left or holder.ttl, description or holder.fence .. ' ' .. holder.metadata
+  return code .. ' ' .. defer_successor(own and successor, lifetime, left, description)
 end
 
-local own = successor and parse_ticket(successor)
-local last = KEYS[3] and serve(0, retention, own)
-if not last then
-  redis.call('DEL', KEYS[1])
-  return found
+local first = held and next_waiter(own)
+if held and not (first and first.limit) then
+  return answer(token, finish(DONE, first and hand_to(first, retention, own)))
 end
-if own and own.grant then return found .. ' 1 ' .. own.grant end
 
-local queued = own and lifetime ~= '0' and enqueue(successor, now(), lifetime)
-local left, holder = last.ttl, last.fence .. ' ' .. last.metadata
-if last.holders then
-  -- include: describe
-  left, holder = describe(redis.call('GET', KEYS[1]))
+-- 3. The lock is shared, and other holders remain.
+
+-- include: standing
+-- include: depart
+
+local state, shared = standing(current, token)
+local code = state == 'held' and DONE or REVOKED
+local vacant = true
+if shared_since(current) and KEYS[4] then vacant = depart(current, token, shared, retention) end
+if state and not vacant then return answer(token, code) end
+
+-- 4. The rest: a lost or revoked lock, a last shared holder, or shared waiters.
+
+-- include: evidence
+-- include: describe
+-- include: pass
+
+if not state then return answer(token, not_found(current)) end
+if not held then first = next_waiter(own) end
+local last = first and serve(first, retention, own)
+if last and last.holders and not (own and own.grant) then
+  return answer(token, finish(code, last, describe(redis.call('GET', KEYS[1]))))
 end
-return found .. (queued and ' 2 ' or ' 3 ') .. (own and own.retry or left) .. ' ' .. now() .. ' ' .. holder
+return answer(token, finish(code, last))

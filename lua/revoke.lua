@@ -1,21 +1,31 @@
 -- Takes the lock from its holders but keeps the name taken: a marker replaces the
 -- value for the rest of the lease. A holder finds the marker with its next request,
--- stops and releases. A minimum hold has no holder, so it is broken instead.
+-- stops and releases. A minimum hold has no holder, so it is left to break.lua,
+-- whose keys, arguments and replies are the same.
 
+-- include: reply
+-- include: errors
 -- include: target
 
-if current == 'revoked:' .. target then return '1' end
-if current == target then
-  local marker, left = 'revoked:' .. target, redis.call('PTTL', KEYS[1])
-  -- In the last millisecond PTTL is 0, which SET rejects.
-  if left == 0 then left = 1 end
-  -- Out of memory, Redis allows SET only after another write. This one is a no-op.
-  redis.pcall('ZREM', KEYS[1], '')
-  -- Another library's lock may have no expiry.
-  local set = left < 0 and redis.pcall('SET', KEYS[1], marker) or redis.pcall('SET', KEYS[1], marker, 'PX', left)
-  if failed(set) then return refused('SET', set) end
-  notify_holders()
-  return '1'
+do
+  local seen, prefix_length, name_length = ARGV[1], ARGV[3], ARGV[4]
+
+  local current = redis.pcall('GET', KEYS[1])
+  if failed(current) then return refused('GET', current) end
+  local target, tokens = find_target(current, seen)
+  if current == 'revoked:' .. target then return answer(seen, DONE) end
+  if current == target then
+    local marker, left = 'revoked:' .. target, redis.call('PTTL', KEYS[1])
+    -- In the last millisecond PTTL is 0, which SET rejects.
+    if left == 0 then left = 1 end
+    -- Out of memory, Redis allows SET only after another write. This one is a no-op.
+    redis.pcall('ZREM', KEYS[1], '')
+    -- Another library's lock may have no expiry.
+    local set = left < 0 and redis.pcall('SET', KEYS[1], marker) or redis.pcall('SET', KEYS[1], marker, 'PX', left)
+    if failed(set) then return refused('SET', set) end
+    notify_holders(tokens, prefix_length, name_length)
+    return answer(seen, DONE)
+  end
 end
 
 -- include: break

@@ -6,6 +6,7 @@
 -- Keys, arguments and replies are those of extend.lua, plus the old token. A quorum
 -- adds the floor, rank and nodes of distinct.lua.
 
+-- include: reply
 -- include: absent
 -- include: standing
 -- include: mint
@@ -13,11 +14,12 @@
 
 do
   local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[5]
+  local floor, rank, nodes = ARGV[6], ARGV[7], ARGV[8]
 
   local current = redis.pcall('GET', KEYS[1])
   if failed(current) then return refused('GET', current) end
   local state, shared = standing(current, old)
-  if state == 'revoked' then return not_held('0 2') end
+  if state == 'revoked' then return answer(token, not_held(NOT_HELD .. ' ' .. REVOKED)) end
   if state then
     local fence, err = mint_fence(retention)
     if err then return err end
@@ -28,8 +30,8 @@ do
       redis.call('SET', KEYS[1], token .. string.sub(current, #old + 1), 'PX', ttl)
     end
   end
-  if ARGV[6] and shared_since(current) and standing(current, token) == 'held' then
-    distinct_fence(token, retention, tonumber(ARGV[6]), tonumber(ARGV[7]), tonumber(ARGV[8]))
+  if nodes and shared_since(current) and standing(current, token) == 'held' then
+    distinct_fence(token, retention, tonumber(floor), tonumber(rank), tonumber(nodes))
   end
 end
 

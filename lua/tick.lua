@@ -3,18 +3,19 @@
 --
 -- Keys: lock and tick.
 -- Replies:
---   "1[ tick]"   the record, if there is one
---   "0"          the token does not hold the lock
+--   "DONE[ tick]"   the record, if there is one
+--   "NOT_HELD"      the token does not hold the lock
 
 -- Without a tick, the script only reads.
 local token, tick = ARGV[1], ARGV[2]
 
+-- include: reply
 -- include: absent
 -- include: value
 
 local current = redis.pcall('GET', KEYS[1])
 if failed(current) then return refused('GET', current) end
-if not owns(current, token) then return not_held('0') end
+if not owns(current, token) then return answer(token, not_held(NOT_HELD)) end
 
 local last = redis.pcall('GET', KEYS[2])
 if failed(last) then return refused('GET', last) end
@@ -31,4 +32,4 @@ if tick then
   local set = redis.pcall('SET', KEYS[2], last)
   if failed(set) then return refused('SET', set) end
 end
-return last and '1 ' .. last or '1'
+return answer(token, last and DONE .. ' ' .. last or DONE)

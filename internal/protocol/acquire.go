@@ -24,11 +24,11 @@ func (a *AcquireArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 	if a.Ticket != "" || keys.Shared {
 		args = append(args, a.Ticket, milliseconds(cfg.QueueLifetime), cmp.Or(a.Arrival, a.Place), a.Stale)
 	}
-	fallback := withoutHolders
+	script, fallback := "acquire", withoutHolders
 	if keys.Shared {
-		args, fallback = append(args, int64(a.Limit)), nil
+		script, args, fallback = "shared/acquire", append(args, int64(a.Limit)), nil
 	}
-	r := cfg.Scripts["acquire"].Request(timeout, keys.All(), args...)
+	r := cfg.Scripts[script].Request(timeout, keys.All(), args...)
 	r.Tag = a.Token.Tag()
 	r.WriteHook, r.Acknowledged, r.Fallback = transport.NopHook{}, isAcquired, fallback
 	return r

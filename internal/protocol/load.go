@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"fmt"
 	"io/fs"
 	"path"
 	"strings"
@@ -11,50 +12,86 @@ import (
 // Scripts holds the scripts by their path in lua/, without the extension.
 type Scripts map[string]*transport.Script
 
-// Load reads lua/*.lua and lua/quorum/*.lua from fsys.
-//
-// Redis 6 has no libraries, so Load replaces each "-- include: x" line with
-// lua/lib/x.lua or lua/x.lua, including a file at most once per script. It panics
-// if a file is missing, since the files are part of the program.
+// Load reads the scripts in lua/, lua/shared and lua/quorum from fsys. It panics
+// where [Expand] fails, since the files are part of the program.
 func Load(fsys fs.FS) Scripts {
-	files, _ := fs.Glob(fsys, "lua/*.lua") // the pattern is valid
-	quorum, _ := fs.Glob(fsys, "lua/quorum/*.lua")
 	all := make(Scripts)
-	for _, file := range append(files, quorum...) {
-		seen := make(map[string]bool)
-		var source string
-		if path.Dir(file) == "lua" && file != "lua/inspect.lua" && file != "lua/check.lua" {
-			source = expand(fsys, "lua/lib/reply.lua", seen) +
-				"return answer(ARGV[1], (function()\n" + expand(fsys, file, seen) + "end)())\n"
-		} else {
-			source = expand(fsys, file, seen)
+	for _, dir := range []string{"lua", "lua/shared", "lua/quorum"} {
+		files, _ := fs.Glob(fsys, dir+"/*.lua") // the pattern is valid
+		for _, file := range files {
+			name := strings.TrimSuffix(strings.TrimPrefix(file, "lua/"), ".lua")
+			lines, err := Expand(fsys, name)
+			if err != nil {
+				panic(err)
+			}
+			var source strings.Builder
+			for _, line := range lines {
+				source.WriteString(line.Text)
+			}
+			all[name] = transport.NewScript(source.String())
+			all[name].Name = path.Base(name)
 		}
-		script := transport.NewScript(source)
-		script.Name = strings.TrimSuffix(path.Base(file), ".lua")
-		all[strings.TrimSuffix(strings.TrimPrefix(file, "lua/"), ".lua")] = script
 	}
 	return all
 }
 
-func expand(fsys fs.FS, file string, seen map[string]bool) string {
-	if seen[file] {
-		return ""
+// A Line is one line of a script, and where it was written.
+type Line struct {
+	Text   string // with the newline
+	File   string
+	Number int
+}
+
+// Expand returns the lines of the named script as Redis runs it, without comments
+// and blank lines.
+//
+// Redis 6 has no libraries, so a line "-- include: x" stands for lua/lib/x.lua or
+// else lua/x.lua. A file is included at most once per script. An include within a
+// block would hide the file from the code after it, and is an error.
+func Expand(fsys fs.FS, name string) ([]Line, error) {
+	e := expansion{fsys: fsys, seen: make(map[string]bool)}
+	err := e.add("lua/" + name + ".lua")
+	return e.lines, err
+}
+
+type expansion struct {
+	fsys  fs.FS
+	seen  map[string]bool
+	lines []Line
+}
+
+func (e *expansion) add(file string) error {
+	if e.seen[file] {
+		return nil
 	}
-	seen[file] = true
-	source, err := fs.ReadFile(fsys, file)
+	e.seen[file] = true
+	source, err := fs.ReadFile(e.fsys, file)
 	if err != nil {
-		panic(err)
+		return err
 	}
-	var b strings.Builder
-	for line := range strings.Lines(string(source)) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "-- include: "); ok {
-			included := "lua/lib/" + name + ".lua"
-			if _, err := fs.Stat(fsys, included); err != nil {
-				included = "lua/" + name + ".lua"
+	number := 0
+	for text := range strings.Lines(string(source)) {
+		number++
+		code := strings.TrimSpace(text)
+		name, isInclude := strings.CutPrefix(code, "-- include: ")
+		switch {
+		case isInclude && !strings.HasPrefix(text, code):
+			return fmt.Errorf("%s:%d: an include must stand at the top level", file, number)
+		case isInclude:
+			if err := e.add(e.locate(name)); err != nil {
+				return err
 			}
-			line = expand(fsys, included, seen)
+		case code != "" && !strings.HasPrefix(code, "--"):
+			e.lines = append(e.lines, Line{Text: text, File: file, Number: number})
 		}
-		b.WriteString(line)
 	}
-	return b.String()
+	return nil
+}
+
+func (e *expansion) locate(name string) string {
+	library := "lua/lib/" + name + ".lua"
+	if _, err := fs.Stat(e.fsys, library); err == nil {
+		return library
+	}
+	return "lua/" + name + ".lua"
 }

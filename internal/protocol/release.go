@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"fmt"
 	"strings"
 	"time"
 
@@ -28,8 +27,9 @@ type MinHold struct {
 	Least   time.Duration
 }
 
-func (h MinHold) arg() string {
-	return fmt.Sprintf("%d %d", h.Granted, (h.Least+time.Microsecond-1)/time.Microsecond)
+// microseconds rounds the hold up, so that it is never shorter than asked.
+func (h MinHold) microseconds() int64 {
+	return int64((h.Least + time.Microsecond - 1) / time.Microsecond)
 }
 
 // Request returns the request that runs the script.
@@ -37,19 +37,18 @@ func (a *ReleaseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 	if cfg.isQuorum() {
 		return a.quorumRequest(cfg, timeout, keys)
 	}
+	var lifetime int64
+	if a.Enqueue {
+		lifetime = milliseconds(cfg.QueueLifetime)
+	}
 	script, args := "release", []any{a.Token.arg, cfg.retention(a.TTL)}
 	switch {
-	case a.Next != "":
-		var lifetime int64
-		if a.Enqueue {
-			lifetime = milliseconds(cfg.QueueLifetime)
-		}
+	case a.Kept.Least > 0:
+		script, args = "keep", append(args, a.Ticket, a.Next, lifetime, a.Kept.Granted, a.Kept.microseconds())
+	case a.Ticket != "" || a.Next != "":
 		args = append(args, a.Ticket, a.Next, lifetime)
-	case a.Ticket != "":
-		args = append(args, a.Ticket)
-	}
-	if a.Kept.Least > 0 {
-		script, args = "keep", append(args, a.Kept.arg())
+	case keys.Shared:
+		script = "shared/release"
 	}
 	r := cfg.Scripts[script].Request(timeout, keys.All(), args...)
 	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), downToLock, true

@@ -35,8 +35,8 @@ func TestOnlyATokenSwapWaitsForReplicasWhenResuming(t *testing.T) {
 }
 
 func TestMinHoldRoundsUp(t *testing.T) {
-	require.Equal(t, "5 1000", MinHold{Granted: 5, Least: time.Millisecond}.arg())
-	require.Equal(t, "5 1001", MinHold{Granted: 5, Least: time.Millisecond + 1}.arg())
+	require.EqualValues(t, 1000, MinHold{Least: time.Millisecond}.microseconds())
+	require.EqualValues(t, 1001, MinHold{Least: time.Millisecond + 1}.microseconds())
 }
 
 func TestFenceRecordOutlivesLease(t *testing.T) {

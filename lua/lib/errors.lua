@@ -8,8 +8,3 @@ end
 local function refused(command, reply)
   return redis.error_reply(reply.err .. ' (command ' .. command .. ')')
 end
-
--- The second wording is Dragonfly's.
-local function out_of_memory(reply)
-  return string.find(reply.err, 'OOM', 1, true) or string.find(reply.err, 'Out of memory', 1, true)
-end

@@ -3,27 +3,24 @@
 -- Re-registration (roll.lua) does not work here: it empties the queue, so a holder
 -- that released meanwhile would find no waiter to serve.
 --
--- Instead the waiters are asked to retry within ping_window ms or lose their
+-- Instead the waiters are asked to retry within RESPONSE_WINDOW ms or lose their
 -- tickets. A late waiter regains its place with its next attempt. Meanwhile the
 -- expired holder's record lists the silent ones: "roll:deadline[ token]...".
 
--- include: queue
+-- include: recall
 -- include: holders
-
-local ping_window = 50
 
 local function permit_waiters()
   local tickets = {}
-  for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], '0', '999')) do
-    local ticket = parse_ticket(text)
-    if ticket and (ticket.limit or 0) > 0 then tickets[#tickets + 1] = ticket end
+  for _, ticket in ipairs(tickets_between('0', LAST_RANK)) do
+    if (ticket.limit or 0) > 0 then tickets[#tickets + 1] = ticket end
   end
   return tickets
 end
 
 -- Asks the waiters other than the caller to retry, and returns the initial state.
 local function ping_waiters(caller)
-  local words = {string.format('roll:%.0f', lease_clock() + ping_window)}
+  local words = {string.format('roll:%.0f', lease_clock() + RESPONSE_WINDOW)}
   for _, ticket in ipairs(permit_waiters()) do
     if ticket.token ~= caller and is_live(ticket) and push(ticket) then words[#words + 1] = ticket.token end
   end
@@ -42,7 +39,7 @@ local function drop_frozen(expired, caller)
   local deadline, silent = string.match(state, '^roll:(%d+)(.*)$')
   local left = tonumber(deadline) - lease_clock()
   -- A deadline far ahead means that the clock has stepped back.
-  if silent ~= '' and left > 0 and left <= 2 * ping_window then
+  if silent ~= '' and left > 0 and left <= 2 * RESPONSE_WINDOW then
     redis.call('HSET', KEYS[5], expired, state)
     return left
   end

@@ -5,16 +5,14 @@
 -- hold, which makes it the heir. The first request after the hold grants it the
 -- lock, as a release would. The other waiters only set a timer as a fallback.
 
--- include: queue
+-- include: recall
 
 -- The heir is marked by a score that sorts before any time of arrival.
-local heir_score = '-2'
--- A hold that ends within this many ms leaves no time for a retry.
-local short_hold = 50
+local HEIR_SCORE = '-2'
 
 local function first_waiter()
   local first = redis.pcall('ZRANGE', KEYS[3], '0', '0', 'WITHSCORES')
-  return first[1], first[2] and tonumber(first[2]) == tonumber(heir_score)
+  return first[1], first[2] and tonumber(first[2]) == tonumber(HEIR_SCORE)
 end
 
 local function has_heir()
@@ -24,16 +22,7 @@ end
 
 -- Makes a ticket the heir if it is first in the queue.
 local function make_heir(text)
-  if first_waiter() == text then redis.pcall('ZADD', KEYS[3], 'XX', heir_score, text) end
-end
-
--- Tells the waiters from the given rank on that the name is taken for left ms.
--- They retry at once if left is -1, and older clients always do.
-local function announce_lease(rank, left)
-  for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], rank, '999')) do
-    local waiter = parse_ticket(text)
-    if waiter then push(waiter, '0 ' .. left) end
-  end
+  if first_waiter() == text then redis.pcall('ZADD', KEYS[3], 'XX', HEIR_SCORE, text) end
 end
 
 -- Tells the waiters that a minimum hold ends in left ms.
@@ -41,6 +30,7 @@ local function announce_hold(left)
   local text = first_waiter()
   if not text then return end
   local first = parse_ticket(text)
-  if first and push(first) and tonumber(left) <= short_hold then make_heir(text) end
+  -- A short hold leaves no time for a retry.
+  if first and push(first) and tonumber(left) <= RESPONSE_WINDOW then make_heir(text) end
   announce_lease('1', left)
 end

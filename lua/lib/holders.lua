@@ -2,22 +2,48 @@
 -- maps each token to "fence[ metadata]". Both count only while the lock key holds
 -- the shared marker, and all three keys expire with the longest lease.
 
+-- include: errors
 -- include: leases
 
-local function count_holders()
-  return redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', lease_clock()), '+inf')
+-- Reports whether a request may hold the lock beside that many holders. Its limit
+-- is nil if it is exclusive, and 0 if it has none.
+local function fits(limit, holders)
+  return holders == 0 or limit and (limit == 0 or holders < limit)
 end
 
--- Returns the remaining lease of token in ms, or nil if it is not a holder.
+local function count_holders()
+  known.count = known.count or redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', lease_clock()), '+inf')
+  return known.count
+end
+
+-- Returns the remaining lease of token in ms, or nil if it is not a holder. A user
+-- of exclusive locks need not be allowed to ask.
 local function lease_of(token)
-  local left = tonumber(redis.call('ZSCORE', KEYS[4], token) or 0) - lease_clock()
+  local score = redis.pcall('ZSCORE', KEYS[4], token)
+  known.readable = not failed(score)
+  local left = known.readable and score and tonumber(score) - lease_clock() or 0
   return left > 0 and left or nil
 end
 
--- Returns the remaining lease and the token at a rank.
+-- Returns the remaining lease and the token at a rank: 0 ends first, -1 last.
 local function lease_at(rank)
-  local ends, token = end_at(rank)
-  return ends - lease_clock(), token
+  local entry = redis.call('ZRANGE', KEYS[4], rank, rank, 'WITHSCORES')
+  return tonumber(entry[2] or 0) - lease_clock(), entry[1]
+end
+
+-- Returns the ms until the first of that many running leases ends.
+local function shortest_lease(holders)
+  known.shortest = known.shortest or lease_at(-holders)
+  return known.shortest
+end
+
+-- Returns a token whose lease has ended, or nil.
+local function expired_holder()
+  if known.all_running then return nil end
+  local left, token = lease_at('0')
+  if left <= 0 then return token end
+  known.all_running = true
+  return nil
 end
 
 -- Returns a holder's fence, or nil, and its metadata with the leading space.
@@ -28,48 +54,85 @@ end
 
 -- Makes the keys expire with the longest lease, and deletes them if none is left.
 local function follow_longest_lease()
-  local longest = lease_at(-1)
+  local longest = longest_lease() - lease_clock()
   if longest <= 0 then return redis.call('DEL', KEYS[1], KEYS[4], KEYS[5]) end
-  local left = string.format('%.0f', longest)
+  if longest == known.followed then return end
+  local left, began = string.format('%.0f', longest), now_ms()
   redis.call('PEXPIRE', KEYS[1], left)
-  expire_leases(longest)
+  -- The set's TTL counts from the start of the script, or a delay would be skew.
+  timed(function(ms)
+    redis.call('PEXPIRE', KEYS[4], ms == began and left or string.format('%.0f', math.max(began + longest - ms, 1)))
+  end)
   redis.call('PEXPIRE', KEYS[5], left)
+  known.followed = longest
 end
 
 local function set_lease(token, ttl)
-  redis.call('ZADD', KEYS[4], string.format('%.0f', lease_clock() + ttl), token)
+  local ends = lease_clock() + ttl
+  local last_end, last_holder = longest_lease()
+  redis.call('ZADD', KEYS[4], string.format('%.0f', ends), token)
+  known.count, known.shortest = nil, nil
+  if ends >= last_end then
+    known.last_end, known.last_holder = ends, token
+  elseif token == last_holder then
+    known.last_end = nil
+  end
   follow_longest_lease()
 end
 
 local function remove_holder(token)
-  local _, longest = lease_at(-1)
+  lease_clock()
+  local _, last_holder = longest_lease()
   redis.call('HDEL', KEYS[5], token)
   redis.call('ZREM', KEYS[4], token)
-  if token == longest then follow_longest_lease() end
+  known.count, known.shortest = nil, nil
+  if token == last_holder then
+    known.last_end = nil
+    follow_longest_lease()
+  end
 end
 
 local function add_holder(token, metadata, ttl, fence)
-  -- If ZSCORE or PTTL is denied, fail now. Otherwise the lock would later look lost.
-  lease_of(token)
+  -- If ZSCORE is denied, fail now. Otherwise the lock would later look lost.
+  if not known.readable then redis.call('ZSCORE', KEYS[4], token) end
+  lease_clock()
   redis.call('HSET', KEYS[5], token, fence .. metadata)
   local ok, err = pcall(set_lease, token, ttl)
   if not ok then
     -- A lease that outlasted the set's TTL would look like skew and end the others.
     redis.pcall('ZREM', KEYS[4], token)
+    known.last_end = nil
     error(err, 0)
   end
   -- Dropping two expired holders for each new one bounds both memory and work.
   for _ = 1, 2 do
-    local left, first = lease_at(0)
-    if left > 0 then break end
-    remove_holder(first)
+    local expired = expired_holder()
+    if not expired then break end
+    remove_holder(expired)
   end
 end
 
--- Turns the exclusive lock of token into a shared lock with one holder. If this
--- raises an error, the lock is still exclusive.
+-- Makes token the only holder of a new shared lock. If this raises an error, the
+-- lock key is unchanged.
 local function share(token, metadata, ttl, fence)
+  local clock = now_ms()
+  known = {clock = clock, last_end = clock + ttl, last_holder = token, all_running = true, readable = true}
   redis.call('DEL', KEYS[4], KEYS[5])
-  add_holder(token, metadata, ttl, fence)
+  -- If ZSCORE is denied, fail now, as in add_holder.
+  redis.call('ZSCORE', KEYS[4], token)
+  redis.call('HSET', KEYS[5], token, fence .. metadata)
+  redis.call('ZADD', KEYS[4], string.format('%.0f', known.last_end), token)
+  -- A delay before this looks like skew, but there is no other lease to shift.
+  redis.call('PEXPIRE', KEYS[4], ttl)
+  redis.call('PEXPIRE', KEYS[5], ttl)
   redis.call('SET', KEYS[1], 'shared:' .. fence, 'PX', ttl)
+end
+
+-- Adds token to that many holders, and returns nil or an error reply.
+local function try_to_join(holders, token, metadata, ttl, fence)
+  local ok, err = pcall(holders == 0 and share or add_holder, token, metadata, ttl, fence)
+  if ok then return nil end
+  -- The keys may have no TTL yet.
+  if holders == 0 and KEYS[4] then redis.pcall('DEL', KEYS[4], KEYS[5]) end
+  return refused('HSET, HDEL, ZADD, ZSCORE or ZRANGE', failed(err) and err or {err = err})
 end

@@ -14,6 +14,9 @@
 
 -- include: errors
 
+-- The most tickets that one pass over the queue serves or drops.
+local MOST_SERVED = 1000
+
 -- Returns the fields of a ticket, or nil. The metadata keeps its leading space.
 local function parse_ticket(text)
   local token, ttl, n, m, inbox, metadata = string.match(text, '^(%S+) (%d+) (%d+) (%d+) (%S+)(.*)$')

@@ -4,13 +4,14 @@
 -- Granting to the caller would break the order whenever a holder dies.
 --
 -- Instead the queue is emptied, and the waiters are asked to register again at
--- their old places. A marker keeps the name until all have, or for roll_window
+-- their old places. A marker keeps the name until all have, or for RESPONSE_WINDOW
 -- ms. If no request comes after that, the marker expires.
 
 -- include: clock
--- include: queue
+-- include: recall
 
-local roll_window, roll_lifetime = 50, 250
+-- How many ms the marker lasts.
+local ROLL_LIFETIME = 250
 
 -- Empties the queue, asks every waiter but the caller to retry, and returns how
 -- many may respond. Those beyond the first thousand retry on their own timers.
@@ -31,8 +32,8 @@ end
 
 -- Stores and returns the marker, or returns nil if the server refuses.
 local function start_roll(expected)
-  local marker = string.format('roll:%.0f:%d', tonumber(now()) + roll_window * 1000, expected)
-  if not failed(redis.pcall('SET', KEYS[1], marker, 'PX', roll_lifetime)) then return marker end
+  local marker = string.format('roll:%.0f:%d', tonumber(now()) + RESPONSE_WINDOW * 1000, expected)
+  if not failed(redis.pcall('SET', KEYS[1], marker, 'PX', ROLL_LIFETIME)) then return marker end
 end
 
 -- Reports whether value marks a re-registration that is complete. If one is still

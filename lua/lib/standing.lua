@@ -8,7 +8,6 @@ local function standing(value, token)
   if owns(value, 'revoked:' .. token) then return 'revoked' end
   local since, revoked = shared_since(value)
   if not since or not KEYS[4] then return nil end
-  -- A user of exclusive locks need not be allowed to read the holders.
-  local allowed, left = pcall(lease_of, token)
-  if allowed and left then return revoked and 'revoked' or 'held', left end
+  local left = lease_of(token)
+  if left then return revoked and 'revoked' or 'held', left end
 end

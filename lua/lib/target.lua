@@ -1,22 +1,17 @@
 -- The target of revoke.lua and break.lua. The caller names the holder that it saw,
 -- so that a late or repeated request cannot hit the next one.
---
--- Keys: lock, fence, queue, leases, holders, or the lock alone.
--- Reply: "1", or "0" if the target no longer holds the lock.
 
-local target, retention, prefix_length, name_length = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-
--- include: absent
 -- include: value
 
-local current = redis.pcall('GET', KEYS[1])
-if failed(current) then return refused('GET', current) end
-
-local tokens = {string.match(target, '^%S+')}
-local since, seen = shared_since(current), shared_since(target)
--- Each node of a quorum has its own first fence, and the caller names the latest.
-if since and seen and tonumber(since) <= tonumber(seen) then
-  target, tokens = 'shared:' .. since, KEYS[4] and redis.pcall('ZRANGE', KEYS[4], -1000, -1) or {}
+-- Returns the value that the caller means by seen, given that of the lock key, and
+-- the tokens that hold it.
+local function find_target(value, seen)
+  local since, seen_since = shared_since(value), shared_since(seen)
+  -- Each node of a quorum has its own first fence, and the caller names the latest.
+  if since and seen_since and tonumber(since) <= tonumber(seen_since) then
+    return 'shared:' .. since, KEYS[4] and redis.pcall('ZRANGE', KEYS[4], -1000, -1) or {}
+  end
+  return seen, {string.match(seen, '^%S+')}
 end
 
 -- Reports whether id has the form of an inbox's: 12 characters of base64url, or 14
@@ -29,7 +24,7 @@ end
 -- Prompts the holders to renew, and so to notice. Waiters in their processes may
 -- be relying on the release without being queued. The holders' inboxes are not
 -- known, so every inbox gets the message.
-local function notify_holders()
+local function notify_holders(tokens, prefix_length, name_length)
   local prefix = string.sub(KEYS[1], -prefix_length - name_length, -name_length - 1)
   local pattern = string.gsub(prefix, '[%*%?%[%]\\]', '\\%0') .. 'inbox:*'
   local budget = 10000

@@ -1,14 +1,14 @@
 -- The lock key, KEYS[1], holds "token[ metadata]" or a marker. A marker keeps
 -- the name taken until it expires, and no token equals one:
 --
---   kept:token[ metadata]   a minimum hold is running (keep.lua)
+--   kept:token[ metadata]   a minimum hold is running (hold.lua)
 --   roll:deadline:count     waiters are re-registering (roll.lua)
 --   shared:fence            shared holders have the name (holders.lua)
 --   revoked:value           the lock with that value was revoked (revoke.lua)
 
--- Reports whether value, which is false for a free lock, belongs to token.
+-- Reports whether value belongs to token. It may be any reply of redis.pcall.
 local function owns(value, token)
-  return value == token or value and string.sub(value, 1, #token + 1) == token .. ' '
+  return value == token or type(value) == 'string' and string.sub(value, 1, #token + 1) == token .. ' '
 end
 
 -- Returns the first fence of a shared lock, or nil for any other value, and

@@ -287,10 +287,10 @@ func TestTimeAsIntegers(t *testing.T) {
 
 func TestKeepScript(t *testing.T) {
 	const lock, fence, queue = "lock:a", "{lock:a}:fence", "{lock:a}:queue"
-	inBubbleEach := func(name string, test func(t *testing.T, r *fakeRedis, run func(args ...any) string)) {
+	inBubbleEach := func(name string, test func(t *testing.T, r *fakeRedis, run func([]any) string)) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				run := func(args ...any) string {
+				run := func(args []any) string {
 					return runScript(t, r, "keep", []string{lock, fence, queue}, args...)
 				}
 				require.NoError(t, r.Admin.Set(t.Context(), lock, "tok some one", time.Hour).Err())
@@ -300,53 +300,53 @@ func TestKeepScript(t *testing.T) {
 		})
 	}
 	now := func() int64 { return time.Now().UnixMicro() }
-	hold := func(passed, minHold time.Duration) string {
-		return fmt.Sprint(now()-passed.Microseconds(), minHold.Microseconds())
+	args := func(ticket, successor string, lifetime int, passed, minHold time.Duration) []any {
+		return []any{"tok", 1000, ticket, successor, lifetime, now() - passed.Microseconds(), minHold.Microseconds()}
 	}
 
-	inBubbleEach("idempotent", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("idempotent", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		for _, code := range []string{"1", "3"} {
-			require.Equal(t, code, run("tok", 1000, hold(time.Second, time.Minute)))
+			require.Equal(t, code, run(args("", "", 0, time.Second, time.Minute)))
 			require.Equal(t, "kept:tok some one", r.Value(lock))
 			require.Equal(t, 59*time.Second, r.TTL(lock))
 			require.Equal(t, time.Minute, r.TTL(fence))
 		}
 	})
-	inBubbleEach("withdraws own ticket", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("withdraws own ticket", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		_, _ = r.ZAdd(queue, 1, "tok 60000 5 1 x")
-		require.Equal(t, "1", run("tok", 1000, "tok 60000 5 1 x", hold(0, time.Minute)))
+		require.Equal(t, "1", run(args("tok 60000 5 1 x", "", 0, 0, time.Minute)))
 		require.False(t, r.Exists(queue))
 	})
-	inBubbleEach("queues successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("queues successor", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		want := fmt.Sprintf(" 2 60000 %d 5 kept: some one", now())
-		require.Equal(t, "1"+want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
-		require.Equal(t, "3"+want, run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(0, time.Minute)))
+		require.Equal(t, "1"+want, run(args("", "next 30000 5 1 x", 10000, 0, time.Minute)))
+		require.Equal(t, "3"+want, run(args("", "next 30000 5 1 x", 10000, 0, time.Minute)))
 		tickets, _ := r.ZMembers(queue)
 		require.Equal(t, []string{"next 30000 5 1 x"}, tickets)
 		require.Equal(t, 10*time.Second, r.TTL(queue))
 	})
-	inBubbleEach("successor without inbox", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("successor without inbox", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		want := fmt.Sprintf("1 3 60000 %d 5 kept: some one", now())
-		require.Equal(t, want, run("tok", 1000, "", "next 30000 5 1 -", 0, "next", 30000, hold(0, time.Minute)))
+		require.Equal(t, want, run(args("", "next 30000 5 1 -", 0, 0, time.Minute)))
 		require.False(t, r.Exists(queue))
 	})
-	inBubbleEach("hold elapsed", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		require.Equal(t, "1", run("tok", 1000, hold(time.Minute, time.Minute)))
+	inBubbleEach("hold elapsed", func(t *testing.T, r *fakeRedis, run func([]any) string) {
+		require.Equal(t, "1", run(args("", "", 0, time.Minute, time.Minute)))
 		require.False(t, r.Exists(lock))
 	})
-	inBubbleEach("hold elapsed with successor", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
-		require.Equal(t, fmt.Sprintf("1 1 %d %[1]d", now()), run("tok", 1000, "", "next 30000 5 1 x", 10000, "next", 30000, hold(time.Hour, time.Minute)))
+	inBubbleEach("hold elapsed with successor", func(t *testing.T, r *fakeRedis, run func([]any) string) {
+		require.Equal(t, fmt.Sprintf("1 1 %d %[1]d", now()), run(args("", "next 30000 5 1 x", 10000, time.Hour, time.Minute)))
 		require.Equal(t, "next", r.Value(lock))
 	})
 	for _, value := range []string{"other", "tokk", "kept:other tok", "kept:tokk"} {
-		inBubbleEach("other token: "+value, func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+		inBubbleEach("other token: "+value, func(t *testing.T, r *fakeRedis, run func([]any) string) {
 			require.NoError(t, r.Admin.Set(t.Context(), lock, value, time.Hour).Err())
-			require.Equal(t, fmt.Sprintf("0 %d 5 1", now()), run("tok", 1000, hold(0, time.Minute)))
+			require.Equal(t, fmt.Sprintf("0 %d 5 1", now()), run(args("", "", 0, 0, time.Minute)))
 			require.Equal(t, value, r.Value(lock))
 			require.Equal(t, time.Hour, r.TTL(lock))
 		})
 	}
-	inBubbleEach("notifies waiters", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("notifies waiters", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		sub := r.Admin.PSubscribe(t.Context(), "lock:inbox:*")
 		defer sub.Close()
 		_, err := sub.Receive(t.Context())
@@ -358,7 +358,7 @@ func TestKeepScript(t *testing.T) {
 		end := make(chan struct{})
 		go func() { // miniredis blocks until subscribers read
 			defer close(end)
-			run("tok", 1000, hold(0, time.Minute))
+			run(args("", "", 0, 0, time.Minute))
 		}()
 		for i := range 20 {
 			message, err := sub.ReceiveMessage(t.Context())
@@ -373,14 +373,14 @@ func TestKeepScript(t *testing.T) {
 		_, err = sub.ReceiveTimeout(t.Context(), time.Second)
 		require.True(t, transport.IsTimeout(err), "%v", err)
 	})
-	inBubbleEach("SET is refused", func(t *testing.T, r *fakeRedis, run func(args ...any) string) {
+	inBubbleEach("SET is refused", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		r.OnCommand(func(cmd string, args ...string) string {
 			if cmd == "SET" {
 				return "NOPERM no"
 			}
 			return ""
 		})
-		require.Equal(t, "1", run("tok", 1000, hold(0, time.Minute)))
+		require.Equal(t, "1", run(args("", "", 0, 0, time.Minute)))
 		require.Equal(t, time.Minute, r.TTL(lock))
 	})
 }

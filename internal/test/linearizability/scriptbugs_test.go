@@ -20,7 +20,7 @@ type scriptBug struct {
 
 var scriptBugs = map[string]scriptBug{
 	"a limit is off by one": {
-		"lib/serve.lua", "holders < ticket.limit", "holders <= ticket.limit",
+		"lib/holders.lua", "holders < limit", "holders <= limit",
 		"the lock is not linearizable",
 	},
 	"a renewal keeps a dead holder alive": {
@@ -29,7 +29,7 @@ var scriptBugs = map[string]scriptBug{
 		"leases could have been active",
 	},
 	"a reader passes a writer": {
-		"acquire.lua", "then serve(holders, retention, own)", "then own.place = 1 serve(holders, retention, own)",
+		"shared/acquire.lua", "then admit(sharing,", "then reader.place = 1 admit(sharing,",
 		"passed the queued one",
 	},
 }

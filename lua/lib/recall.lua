@@ -1,0 +1,25 @@
+-- Messages to many waiters at once. Redis counts a frozen process as subscribed,
+-- so only a request shows that a waiter is alive. docs/scripts.md compares the
+-- ways in which the scripts ask for one.
+
+-- include: queue
+
+-- How many ms a waiter has to respond to a push.
+local RESPONSE_WINDOW = 50
+-- Waiters beyond this rank get no messages, and retry on their own timers.
+local LAST_RANK = '999'
+
+-- Returns the well-formed tickets in a range of ranks.
+local function tickets_between(first, last)
+  local tickets = {}
+  for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], first, last)) do
+    tickets[#tickets + 1] = parse_ticket(text)
+  end
+  return tickets
+end
+
+-- Tells the waiters from the given rank on that the name is taken for left ms.
+-- They retry at once if left is -1, and older clients always do.
+local function announce_lease(rank, left)
+  for _, ticket in ipairs(tickets_between(rank, LAST_RANK)) do push(ticket, '0 ' .. left) end
+end

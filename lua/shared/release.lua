@@ -1,0 +1,29 @@
+-- Releases a shared holder if nobody waits, or continues as release.lua. Its keys,
+-- arguments and replies are the same, but it takes neither ticket nor successor.
+
+local holder = ARGV[1]
+
+-- include: reply
+
+local marker = redis.pcall('EXISTS', KEYS[3]) == 0 and redis.pcall('GET', KEYS[1])
+local unawaited = type(marker) == 'string' and string.find(marker, '^shared:%d+$')
+
+-- 1. The token is the only holder. The set expires with its lease, so the clock
+-- need not be read.
+
+local holding = unawaited and redis.pcall('ZRANGE', KEYS[4], '0', '1')
+if holding and #holding == 1 and holding[1] == holder then
+  redis.call('DEL', KEYS[1], KEYS[4], KEYS[5])
+  return answer(holder, DONE)
+end
+
+-- 2. The token is one of several.
+
+-- include: holders
+
+if unawaited and lease_of(holder) then
+  remove_holder(holder)
+  return answer(holder, DONE)
+end
+
+-- include: release
