@@ -1,6 +1,6 @@
 # Everyday commands. `make ci` must pass before a change is merged.
 
-.PHONY: help fmt lint test race cover mutation bench tidy pin ci
+.PHONY: help fmt lint test race cover mutation bench script tidy pin ci
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z]+:.*## / { printf "%-10s%s\n", $$1, $$2 }' Makefile
@@ -27,6 +27,9 @@ mutation: ## run mutation tests; see .ci/mutation for its settings
 
 bench: ## run the Go benchmarks (needs redis-server); bench/ compares libraries
 	go test -run '^$$' -bench . -benchmem .
+
+script: ## print the script NAME as Redis runs it, with the origin of each line
+	@go run ./internal/test/printscript $(NAME)
 
 tidy: ## tidy go.mod and go.sum in every module
 	bash .ci/modules tidy
