@@ -105,7 +105,7 @@ var faults = []fault{
 	}},
 
 	{"a limit is off by one", "hot,limited", []patch{
-		{"lua/lib/serve.lua", "holders < ticket.limit", "holders <= ticket.limit"},
+		{"lua/lib/holders.lua", "holders < limit", "holders <= limit"},
 	}},
 	{"a renewal keeps a dead holder alive", "outage,limited", []patch{
 		{"lua/extend.lua", "set_lease(token, ttl)", "for _, t in ipairs(redis.call('ZRANGE', KEYS[4], 0, -1)) do set_lease(t, ttl) end"},
@@ -114,6 +114,6 @@ var faults = []fault{
 		{"lua/lib/leases.lua", "now_ms() - skew", "now_ms()"},
 	}},
 	{"a reader passes a writer", "hot,single,shared", []patch{
-		{"lua/acquire.lua", "serve(holders, retention, own)", "own.place = 1 serve(holders, retention, own)"},
+		{"lua/shared/acquire.lua", "then admit(sharing,", "then reader.place = 1 admit(sharing,"},
 	}},
 }
