@@ -73,7 +73,10 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 
 	case on == onRelease && from != stateReleasing:
 		l.state, l.pinned, moved = stateReleasing, false, true
-		l.release = &release{done: make(chan struct{})}
+		if l.release = &l.firstRelease; l.release.done != nil {
+			l.release = new(release)
+		}
+		l.release.done = make(chan struct{})
 
 	case on == onSend && from == stateReleasing:
 		moved = l.term.Err() == nil && l.term.End(l.failed(opHold, ErrReleased))

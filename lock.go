@@ -33,18 +33,19 @@ type Lock struct {
 	reported atomic.Pointer[error] // the result of Err, once it is final
 	room     [1]*Lock              // lets handleTable list a token without allocating
 
-	mu         sync.Mutex
-	state      state
-	partial    bool // the lock belongs to a set that is still being acquired
-	pinned     bool // WithLock will release it; see endRevoked
-	ownerless  bool // nobody is left to repeat a failed release
-	listed     bool // in Locker.handles
-	lossLogged bool
-	minHold    time.Duration // counted from the grant
-	extending  chan struct{} // serializes Extend; allocated on demand
-	release    *release      // the latest release, or nil
-	siblings   []*Lock       // the token's other handles, as of the releases
-	settle     *time.Timer   // ends stateUnconfirmed
+	mu           sync.Mutex
+	state        state
+	partial      bool // the lock belongs to a set that is still being acquired
+	pinned       bool // WithLock will release it; see endRevoked
+	ownerless    bool // nobody is left to repeat a failed release
+	listed       bool // in Locker.handles
+	lossLogged   bool
+	minHold      time.Duration // counted from the grant
+	extending    chan struct{} // serializes Extend; allocated on demand
+	release      *release      // the latest release, or nil
+	firstRelease release       // saves an allocation
+	siblings     []*Lock       // the token's other handles, as of the releases
+	settle       *time.Timer   // ends stateUnconfirmed
 
 	// unanswered is the first attempt to release that may have run without a
 	// reply. Only the running release accesses it.

@@ -101,8 +101,10 @@ func (n Naming) KeysFor(name string) (Keys, error) {
 		base = "{" + base + "}"
 	}
 	keys.args[0] = keys.Lock
+	all := base + suffixes[0] + base + suffixes[1] + base + suffixes[2] + base + suffixes[3] // one allocation
 	for i, suffix := range suffixes {
-		keys.args[1+i] = base + suffix
+		n := len(base) + len(suffix)
+		keys.args[1+i], all = all[:n], all[n:]
 	}
 	return keys, nil
 }
