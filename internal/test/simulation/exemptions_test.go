@@ -43,9 +43,18 @@ func (c *checker) clockStepped(server int, step time.Duration) {
 		c.note(r, fmt.Sprint("server ", server), "clock steps", "", step)
 		r.node(server).live() // a step back does not revive an expired key
 		r.rewound += max(0, -step)
+		r.clockJumped(step)
 		if step < 0 && r.fenceEpoch != c.epoch || r.rewound >= fenceRetention {
 			r.fenced = nil
 		}
+	}
+}
+
+// clockJumped records a jump of the clock that serves a name. After a jump ahead,
+// the next holder's fence seems older than a release whose reply was lost.
+func (r *record) clockJumped(by time.Duration) {
+	if by > 0 {
+		r.advanced = time.Now()
 	}
 }
 
@@ -111,6 +120,7 @@ func (c *checker) moved(name string, to *clock, s snapshot) {
 	n, grants := r.nodes[0], s.grants(name)
 	skew := to.now().Sub(n.clock.now())
 	c.note(r, "", "slot moves", "", skew)
+	r.clockJumped(skew)
 	if skew.Abs() > time.Microsecond {
 		for _, g := range slices.Concat(n.live(), grants) {
 			c.token(g.token).skewed = true

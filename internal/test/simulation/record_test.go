@@ -72,6 +72,7 @@ type record struct {
 	fenced     []*hold       // recent handles, whose fences later ones must exceed
 	fenceEpoch int           // checker.epoch at the last of them
 	rewound    time.Duration // how far clocks have been set back since
+	advanced   time.Time     // when the name's clock last jumped ahead
 
 	idleSince time.Time              // since when every waiter would fit, or zero
 	lastTurn  map[*process]time.Time // when a section last began or ended

@@ -138,7 +138,7 @@ func (c *checker) released(h *hold, err error) {
 	switch {
 	case err == nil && h.gone && !regranted && latest(h.by.recoveries()...).Before(h.began):
 		c.fail(r, "the release of %.8s hides that the lock was lost", token)
-	case errors.Is(err, redislock.ErrNotHeld) && len(r.nodes) == 1 && c.releasedInTime(h):
+	case errors.Is(err, redislock.ErrNotHeld) && len(r.nodes) == 1 && c.releasedInTime(h) && r.advanced.Before(h.left):
 		c.fail(r, "the release of %.8s reports a loss although it freed the lock", token)
 	case !remains(), err != nil && !errors.Is(err, redislock.ErrNotHeld):
 	case regranted:

@@ -84,6 +84,9 @@ var faults = []fault{
 	{"a release treats a slow reply as a lost one", "operator,single", []patch{
 		{"release.go", "if maybeExecuted &&", "if (maybeExecuted || time.Since(a.at) > 15*time.Millisecond) &&"},
 	}},
+	{"a release blames the next holder for a lost reply", "flaky,single,exclusive", []patch{
+		{"internal/backend/backend.go", "age-age/drift > time.Since(t)", "age-age/drift >= 0"},
+	}},
 	{"the watchdog's backoff ignores the time left", "outage", []patch{
 		{"watchdog.go", "left/4", "left+time.Hour"},
 	}},
