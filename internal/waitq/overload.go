@@ -60,21 +60,16 @@ func later(a, b time.Time) time.Time {
 // excuses reports whether w has lost most of its time to s.
 func (s stall) excuses(w *Waiter, now time.Time) bool { return s.cost(w) > now.Sub(w.joined)/2 }
 
-// recordGrant records that the lock came to this process, which has waiters.
-func (q *Queue) recordGrant(now time.Time) {
-	if s, oldest := (stall{q.granted, now}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
-		q.stall = s
-	}
-	q.granted, q.load.stuck = now, false
-}
-
 // recordExit records the exit of w, which must still be in the list.
 func (q *Queue) recordExit(w *Waiter, now time.Time) {
 	counts := q.contended && !q.stall.excuses(w, now)
 	switch {
 	case w.served:
 		w.began, w.watched = now, counts && w.RunsFunc && w.Done != nil
-		q.recordGrant(now)
+		if s, oldest := (stall{q.granted, now}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
+			q.stall = s
+		}
+		q.granted, q.load.stuck = now, false
 	case !counts:
 	case w.expired(now), w.canceled() && (w == q.waiters.first || q.load.overloaded(now)):
 		q.load.missed(w, now) // a timeout would cancel the oldest first
@@ -117,17 +112,28 @@ func (q *Queue) late(w *Waiter, now time.Time) bool {
 	return ok && !now.Before(half)
 }
 
+// leaving reports whether w will give up before Redis could serve it. When calls
+// time out in quick succession, each head would leave before its reply came. No
+// grant would ever be seen, and so no overload either.
+func (q *Queue) leaving(w *Waiter, now time.Time) bool {
+	end := q.end(w, now)
+	return q.load.stuck && end.Sub(now).Abs() < min(4*q.roundTrip, end.Sub(w.joined)/8)
+}
+
 // choose returns the waiter that should be the head, or nil if all are canceled.
-// That is the oldest, or under overload the one with the most time left. A call
-// without an end is never passed over, and passes only calls that are late.
+// That is the oldest that is not leaving, or under overload the one with the most
+// time left. A call without an end is never passed over, and passes only calls
+// that are late.
 func (q *Queue) choose(now time.Time) (best *Waiter) {
 	overloaded := q.load.overloaded(now)
 	var bestEnd time.Time
 	for w := q.waiters.first; w != nil; w = w.next {
 		switch end := q.end(w, now); {
 		case w.canceled():
+		case !overloaded && q.leaving(w, now):
+			best = w
 		case !overloaded || end.IsZero():
-			if best == nil || q.late(best, now) {
+			if !overloaded || best == nil || q.late(best, now) {
 				return w
 			}
 			return best

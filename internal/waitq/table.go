@@ -231,13 +231,10 @@ func (t *Table) Retry(w *Waiter) {
 	t.update(w.Key, func(q *Queue, now time.Time) { q.retryNow(w, now) })
 }
 
-// RetryHead is Retry for the head of key's queue, if there is one, after this
-// process has freed the lock. That is the only trace of a grant whose waiter had
-// left, and under heavy overload every grant is of that kind.
+// RetryHead is Retry for the head of key's queue, if there is one.
 func (t *Table) RetryHead(key string) {
 	t.update(key, func(q *Queue, now time.Time) {
 		if q.head != nil {
-			q.recordGrant(now)
 			q.retryNow(q.head, now)
 		}
 	})

@@ -108,7 +108,7 @@ func (c *checker) checkOrder(r *record, winner *call) {
 // has time. One slow holder is no overload.
 func (c *checker) checkPlainOrder(r *record, winner *call) {
 	for _, w := range r.waiters {
-		waiting := time.Since(w.began) < w.by.plan.Timeout && c.world.ctx.Err() == nil
+		waiting := time.Since(w.began) < w.by.plan.Timeout-c.world.plan.handoffLimit() && c.world.ctx.Err() == nil
 		if waiting && w.by.process == winner.by.process && w.began.Before(winner.began) {
 			c.fail(r, "%s passes %s without overload", winner.id, w.id)
 		}
