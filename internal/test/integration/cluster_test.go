@@ -536,15 +536,15 @@ func (c *clusterRig) moveUnderLoad(t *testing.T, move func(t testing.TB, key str
 		for range goroutines {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					// A failover that gets no votes pauses the primary for 5s.
 					err := lk.WithLock(ctx, name, 30*time.Second, func(_ context.Context, lock *redislock.Lock) error {
 						assert.Equal(t, int32(1), inside.Add(1), "mutual exclusion violated")
 						assert.True(t, fences.write(lock.Fence()))
 						inside.Add(-1)
 						return lock.Err()
 					})
-					// That pause can outlast WithLock's 5s wait for the
-					// release, which then continues in the background.
+					// A failover that gets no votes pauses the primary for 5s.
+					// That can outlast WithLock's wait for the release, which
+					// then continues in the background.
 					if ctx.Err() == nil && !isReleaseTimeout(err) {
 						assert.NoError(t, err)
 					}
@@ -567,6 +567,7 @@ func (c *clusterRig) moveUnderLoad(t *testing.T, move func(t testing.TB, key str
 	cancel()
 	wg.Wait()
 	t.Logf("sections after each change: %v", done)
+	assert.Zero(t, c.UnelectedPromotions(), "a second primary may have lost writes")
 	c.awaitFree(t, name)
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +17,9 @@ const (
 	// manualFailoverTimeout is how long a replica keeps trying after CLUSTER
 	// FAILOVER. It fails if the cluster voted on the same primary too recently.
 	manualFailoverTimeout = 5 * time.Second
+	// electionMemory is how long a node remembers its last election: four node
+	// timeouts.
+	electionMemory = 6 * time.Second
 )
 
 // clusterNode configures a server as a cluster node. The node timeout is short,
@@ -38,7 +42,8 @@ var clusterNode = withConfigs(
 // they fail the test and print the tail of each log, so they must be called
 // from the test's goroutine.
 type Cluster struct {
-	nodes []*Server
+	nodes    []*Server
+	promoted sync.Map // when each *Server was last seen to win an election
 }
 
 // StartCluster starts a cluster and waits until all nodes accept commands and
@@ -148,12 +153,14 @@ func (c *Cluster) Primary(t testing.TB, key string) *Server {
 // returns that node.
 func (c *Cluster) WaitForPrimary(t testing.TB, key string, old *Server, within time.Duration) *Server {
 	t.Helper()
-	return c.waitForOwner(t, key, within, func(owner *Server) error {
+	primary := c.waitForOwner(t, key, within, func(owner *Server) error {
 		if owner == old {
 			return fmt.Errorf("%s is still the primary", owner.Addr())
 		}
 		return owner.checkServing()
 	})
+	c.promoted.Store(primary, time.Now())
+	return primary
 }
 
 // Replicas returns the replicas of primary that the cluster considers healthy.
@@ -170,12 +177,20 @@ func (c *Cluster) Replicas(t testing.TB, primary *Server) []*Server {
 
 // Failover promotes a replica of the primary that owns key, using CLUSTER
 // FAILOVER, and returns it once all nodes agree. Both must be healthy. The old
-// primary becomes a replica. Failover takes under 1 s, or about 6 s if the
-// primary was replaced and came back within the last 3 s.
+// primary becomes a replica. Failover takes under 1 s, or up to 7 s if the
+// replica has been promoted recently.
 func (c *Cluster) Failover(t testing.TB, key string) *Server {
 	t.Helper()
 	old := c.Primary(t, key)
 	replica := c.replica(t, old)
+	// A replica wins an election, is demoted, and is told to fail over again. If
+	// it still remembers the votes, Redis promotes it without a new election. The
+	// cluster rejects its stale epoch and discards the writes that it has accepted
+	// meanwhile. See https://github.com/redis/redis/issues/8752.
+	if at, ok := c.promoted.Load(replica); ok {
+		time.Sleep(time.Until(at.(time.Time).Add(electionMemory)))
+	}
+	defer func() { c.promoted.Store(replica, time.Now()) }()
 	var requested time.Time
 	return c.waitForOwner(t, key, readyTimeout, func(owner *Server) error {
 		if owner == replica {
@@ -189,6 +204,26 @@ func (c *Cluster) Failover(t testing.TB, key string) *Server {
 		}
 		return fmt.Errorf("%s is still the primary", owner.Addr())
 	})
+}
+
+// UnelectedPromotions returns how often a node promoted itself with the votes of
+// an earlier election, according to the logs.
+func (c *Cluster) UnelectedPromotions() (n int) {
+	for _, s := range c.nodes {
+		elected := false
+		for line := range strings.Lines(string(s.log(0))) {
+			switch {
+			case strings.Contains(line, "Starting a failover election"):
+				elected = true
+			case strings.Contains(line, "Failover election won"):
+				if !elected {
+					n++
+				}
+				elected = false
+			}
+		}
+	}
+	return n
 }
 
 // replica waits for a running replica of primary and returns it.
