@@ -111,7 +111,7 @@ func (c *check) run(ctx context.Context) error {
 	if err := c.checkSettings(ctx); err != nil {
 		return c.d.Advise(err, "")
 	}
-	c.checkReadTimeout()
+	c.checkTimeouts()
 	if c.d.Cluster == nil {
 		if err := c.checkSlots(ctx); err != nil {
 			return err

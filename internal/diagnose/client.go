@@ -20,30 +20,30 @@ const failoverAddr = "FailoverClient"
 // sentinelTimeout is the longest ReadTimeout that suits a client under Sentinel.
 const sentinelTimeout = time.Second
 
-// checkReadTimeout reports a client that would be slow to follow a failover.
+// checkTimeouts reports a client under Sentinel that would be slow to follow a
+// failover.
 //
 // A machine freezes that runs both the primary and the sentinel which the client
-// uses. go-redis asks that sentinel eight times before it tries the others, and
-// waits for ReadTimeout each time.
-func (c *check) checkReadTimeout() {
-	timeout, underSentinel := c.sentinelReadTimeout()
-	if underSentinel && (timeout <= 0 || timeout > sentinelTimeout) {
-		c.report(codeTimeout, "if the primary freezes together with a sentinel, go-redis needs about ten read timeouts to find the new one; "+
-			"set ReadTimeout in redis.FailoverOptions to %v or less", sentinelTimeout)
+// uses. go-redis spends about five read timeouts on that sentinel before it asks
+// the others. A plain failover client asks as part of a dial, and starts over
+// with the same sentinel if the dial times out during the first read.
+func (c *check) checkTimeouts() {
+	var slow bool
+	if o := c.d.clusterOptions(); o != nil {
+		// NewFailoverClusterClient makes up the slots of a standalone server.
+		slow = o.ClusterSlots != nil && c.info.standalone() && exceeds(o.ReadTimeout, sentinelTimeout)
+	} else if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.Addr == failoverAddr {
+		o := d.Options
+		slow = exceeds(o.ReadTimeout, sentinelTimeout) || !exceeds(o.DialTimeout, o.ReadTimeout)
+	}
+	if slow {
+		c.report(codeTimeout, "if the primary freezes together with a sentinel, the client can miss the failover for a minute or more; "+
+			"in redis.FailoverOptions, set ReadTimeout to %v or less and keep DialTimeout above it", sentinelTimeout)
 	}
 }
 
-// sentinelReadTimeout returns the ReadTimeout of a client under Sentinel.
-func (c *check) sentinelReadTimeout() (timeout time.Duration, ok bool) {
-	if o := c.d.clusterOptions(); o != nil {
-		// NewFailoverClusterClient makes up the slots of a standalone server.
-		return o.ReadTimeout, o.ClusterSlots != nil && c.info.standalone()
-	}
-	if d, _ := transport.Detect(c.Client); d.Options != nil {
-		return d.Options.ReadTimeout, d.Options.Addr == failoverAddr
-	}
-	return 0, false
-}
+// exceeds reports whether a timeout is longer than limit, or disabled.
+func exceeds(timeout, limit time.Duration) bool { return timeout <= 0 || timeout > limit }
 
 // clusterOptions returns the options of a cluster client that reveals them.
 func (d *Deployment) clusterOptions() *redis.ClusterOptions {

@@ -235,6 +235,9 @@ func TestServerCheckReportsSlowSentinelClient(t *testing.T) {
 			assert.Equal(t, want, codesOf(findings), "%v", findings)
 		}
 	}
+	soleFinding(t, redislock.New(s.sentinel.Client(t, func(o *redis.FailoverOptions) {
+		o.ReadTimeout, o.DialTimeout = time.Second, time.Second
+	})), "timeout")
 	type wrapper struct{ redis.UniversalClient }
 	assert.Contains(t, soleFinding(t, redislock.New(wrapper{s.sentinel.Client(t)}), "timeout").Message, "ReadTimeout")
 

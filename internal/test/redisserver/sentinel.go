@@ -1,10 +1,12 @@
 package redisserver
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -81,8 +83,28 @@ func (d *Sentinel) Client(t testing.TB, opts ...func(*redis.FailoverOptions)) *r
 
 // ClusterClient is like Client, but uses redis.NewFailoverClusterClient.
 func (d *Sentinel) ClusterClient(t testing.TB, opts ...func(*redis.FailoverOptions)) *redis.ClusterClient {
-	client := redis.NewFailoverClusterClient(d.options(opts))
-	t.Cleanup(func() { _ = client.Close() })
+	o := d.options(opts)
+	open, cut := context.WithCancel(context.Background())
+	var conns sync.Map
+	o.Dialer = func(_ context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(open, network, addr)
+		if err == nil {
+			conns.Store(conn, nil)
+		}
+		return conn, err
+	}
+	o.DialerRetries = 1
+	client := redis.NewFailoverClusterClient(o)
+	t.Cleanup(func() {
+		_ = client.Close()
+		// In go-redis 9.22, that leaves the sentinel's subscription and its
+		// goroutines. A failed question to the sentinel closes them.
+		cut()
+		for conn := range conns.Range {
+			_ = conn.(net.Conn).Close()
+		}
+		_, _ = client.Options().ClusterSlots(context.Background())
+	})
 	return client
 }
 
