@@ -3,9 +3,11 @@ package integration_test
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -175,4 +177,44 @@ func (d *sentinelRig) loseUnreplicated(t *testing.T) {
 	old.Restart()
 	d.WaitReady(t, 30*time.Second)
 	d.checkHandoff(t, name, a, b)
+}
+
+// With the default ReadTimeout, the client keeps asking the frozen sentinel.
+func TestServerSentinelFreezesWithThePrimary(t *testing.T) {
+	redisserver.Long(t)
+	t.Parallel()
+	d := newSentinelRig(t)
+	lk := redislock.New(d.Client(t, func(o *redis.FailoverOptions) { o.ReadTimeout = time.Second }))
+	holder := hold(t, lk, "a", 30*time.Second, redislock.WithWatchdog())
+	var inUse *redisserver.Server
+	require.True(t, eventually(soon, func() bool {
+		for _, s := range d.Sentinels() {
+			if strings.Contains(s.Do(t, "CLIENT", "LIST", "TYPE", "pubsub").(string), "addr=") {
+				inUse = s
+			}
+		}
+		return inUse != nil
+	}), "the client follows no sentinel")
+	d.WaitReady(t, 2*soon) // wait for replication
+
+	old := d.Primary(t)
+	old.Pause()
+	inUse.Pause()
+	defer inUse.Resume()
+	d.WaitForPrimary(t, old, 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	require.NoError(t, tryUntilAcquired(ctx, lk, "b"))
+	require.NoError(t, holder.Release(ctx))
+}
+
+// This is the client that docs/deployments.md advises.
+func Example_sentinel() {
+	client := redis.NewFailoverClient(&redis.FailoverOptions{
+		MasterName:    "primary",
+		SentinelAddrs: []string{"sentinel1:26379", "sentinel2:26379", "sentinel3:26379"},
+		ReadTimeout:   time.Second,
+	})
+	locker := redislock.New(client)
+	_, _ = locker.Check(context.Background())
 }

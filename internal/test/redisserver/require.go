@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"testing"
@@ -64,6 +65,13 @@ func findServer(t testing.TB) string {
 	}
 	t.Skipf("redisserver: no redis-server, test skipped: %v; %s", err, howToInstall)
 	return ""
+}
+
+// PathWithCLI returns a value for PATH that has redis-cli, preferably the one
+// that came with the server.
+func PathWithCLI(t testing.TB) string {
+	t.Helper()
+	return filepath.Dir(findServer(t)) + string(filepath.ListSeparator) + os.Getenv("PATH")
 }
 
 var versionPattern = regexp.MustCompile(`\bv=(\d+)\.`)
