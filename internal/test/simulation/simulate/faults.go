@@ -49,8 +49,8 @@ var faults = []fault{
 	{"a completed tick runs again", "standby", []patch{
 		{"once.go", "return last < tick, nil", "return last <= tick, nil"},
 	}},
-	{"missed ticks are made up", "standby", []patch{
-		{"schedule/run.go", "newestDue(r.schedule, tick, now)", "newestDue(r.schedule, tick, tick)"},
+	{"a host waits on for a tick that is stale", "standby", []patch{
+		{"schedule/run.go", "min(r.host.Wait, r.until(next))", "r.host.Wait"},
 	}},
 	{"fences follow the clock alone", "mixed,single", []patch{
 		{"lua/lib/mint.lua", "last >= tonumber(fence)", "false"},
