@@ -4,8 +4,9 @@
 // order of arrival: at once if the leader steps down, and at the end of its
 // lease if it crashes.
 //
-// A paused leader cannot know that its term has ended. Pass the term number with
-// each write, and have the store reject numbers below the greatest it has seen.
+// A paused leader cannot know that its term has ended. Pass the term number
+// with each write, and have the store reject numbers below the greatest it has
+// seen.
 package leader
 
 import (
@@ -62,17 +63,19 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 // Run campaigns until ctx ends, and then returns ctx.Err(). It calls lead each
 // time that the candidate is elected, and steps down when lead returns or
 // panics. lead must return soon after its context ends, which happens when ctx
-// ends or the lock is lost. term is the lock's fence, which is greater than that
-// of every earlier term.
+// ends or the lock is lost. term is the lock's fence, which is greater than
+// that of every earlier term.
 //
-// Run campaigns again after an outage, a lost term, or a lead that returned nil.
-// The pause before that grows while campaigns fail or terms are very short. The
-// Locker's logger gets one warning for each series of failed campaigns.
+// Run campaigns again after an outage, a lost term, or a lead that returned
+// nil. The pause before that grows while campaigns fail or terms are very
+// short. The Locker's logger gets one warning for each series of failed
+// campaigns.
 //
 // Run stops at an error that waiting cannot fix, such as an invalid argument, a
 // shared lock, a missing permission or a closed client. Rejected credentials
-// stop it only if they have not worked since the call. Run also returns an error
-// that lead returned during a valid term, joined with ctx.Err() if ctx has ended.
+// stop it only if they have not worked since the call. Run also returns an
+// error that lead returned during a valid term, joined with ctx.Err() if ctx
+// has ended.
 //
 // Run panics if lead is nil.
 func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term int64) error) error {
@@ -98,8 +101,8 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term 
 	return ctx.Err()
 }
 
-// campaign waits for one term, serves it and returns its length. It returns only
-// errors that end Run.
+// campaign waits for one term, serves it and returns its length. It returns
+// only errors that end Run.
 func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(context.Context, int64) error) (led time.Duration, _ error) {
 	elected := false
 	var leadErr error // kept apart, since it may describe another lock

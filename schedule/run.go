@@ -17,27 +17,28 @@ import (
 // host completes it. It blocks until ctx ends, and then returns ctx.Err(). It
 // returns nil once s has no more ticks.
 //
-// Each tick goes through [redislock.Locker.Once] with name, ttl and opts. ttl is
-// the time for which a crash can delay a takeover, and does not limit the job.
-// job gets the scheduled time, never a reading of the clock. Returning nil
-// completes the tick, so job must return an error if it stops early. Its context
-// ends when ctx does or the lock is lost. A host does not repeat a job that has
-// failed; it leaves the tick to the others.
+// Each tick goes through [redislock.Locker.Once] with name, ttl and opts. ttl
+// is the time for which a crash can delay a takeover, and does not limit the
+// job. job gets the scheduled time, never a reading of the clock. Returning nil
+// completes the tick, so job must return an error if it stops early. Its
+// context ends when ctx does or the lock is lost. A host does not repeat a job
+// that has failed; it leaves the tick to the others.
 //
 // A host handles one tick at a time. It waits for the lock, or for Redis to
-// recover, until the next tick is due. [redislock.WithWait] shortens the wait for
-// a held lock. After a delay, the host goes on with the newest tick that is due
-// and drops the older ones. A running job is never interrupted for being late.
+// recover, until the next tick is due. [redislock.WithWait] shortens the wait
+// for a held lock. After a delay, the host goes on with the newest tick that is
+// due and drops the older ones. A running job is never interrupted for being
+// late.
 //
 // Failed jobs, outages and dropped ticks go to the Locker's logger, and Run
 // carries on. It stops at an error that waiting cannot fix, such as an invalid
-// argument, a shared lock, a missing permission or a closed client. Run tries the
-// credentials when it starts, and their rejection stops it only if they have not
-// worked since.
+// argument, a shared lock, a missing permission or a closed client. Run tries
+// the credentials when it starts, and their rejection stops it only if they
+// have not worked since.
 //
-// Run rejects a schedule that is nil, does not advance, or counts from its caller
-// like "@every 5m"; use [Every] for that. It panics if locker or job is nil. If
-// job panics, Run releases the lock and passes the panic on.
+// Run rejects a schedule that is nil, does not advance, or counts from its
+// caller like "@every 5m"; use [Every] for that. It panics if locker or job is
+// nil. If job panics, Run releases the lock and passes the panic on.
 func Run(ctx context.Context, locker *redislock.Locker, name string, s Schedule, ttl time.Duration,
 	job func(ctx context.Context, tick time.Time, lock *redislock.Lock) error, opts ...redislock.AcquireOption) error {
 	if locker == nil || job == nil {
@@ -97,12 +98,12 @@ func (r *runner) greet(ctx context.Context, first time.Time) error {
 	})
 }
 
-// clockCheck is the longest sleep. Timers do not follow the wall clock when it is
-// set, and may stop while the machine is suspended.
+// clockCheck is the longest sleep. Timers do not follow the wall clock when it
+// is set, and may stop while the machine is suspended.
 const clockCheck = time.Minute
 
-// step sleeps toward tick, or runs the newest tick if that one is due. It returns
-// the tick to go on with.
+// step sleeps toward tick, or runs the newest tick if that one is due. It
+// returns the tick to go on with.
 func (r *runner) step(ctx context.Context, tick time.Time) (next time.Time, err error) {
 	now := r.now()
 	if now.Before(tick) {

@@ -1,9 +1,10 @@
 // Package schedule runs a recurring job on one of several hosts.
 //
-// Every host calls [Run] with the same name and schedule. Each tick is completed
-// at most once, however far apart the hosts' clocks are. If the job fails or its
-// host dies, another host takes the tick over. A tick may therefore be started
-// more than once, so make the job idempotent or use the lock's fence.
+// Every host calls [Run] with the same name and schedule. Each tick is
+// completed at most once, however far apart the hosts' clocks are. If the job
+// fails or its host dies, another host takes the tick over. A tick may
+// therefore be started more than once, so make the job idempotent or use the
+// lock's fence.
 //
 // A tick is not completed if it fails on every host, or if no host gets to it
 // before the next one is due. Such ticks are not made up.
@@ -16,9 +17,9 @@ import (
 	"time"
 )
 
-// A Schedule is a set of times, called ticks. It must be the same on every host.
-// The expressions that github.com/robfig/cron/v3 parses implement it. Start them
-// with CRON_TZ, or each host will use its own time zone.
+// A Schedule is a set of times, called ticks. It must be the same on every
+// host. The expressions that github.com/robfig/cron/v3 parses implement it.
+// Start them with CRON_TZ, or each host will use its own time zone.
 type Schedule interface {
 	// Next returns the first tick after t, or the zero time if there is none.
 	// It may be called with any times in any order, and must not depend on
@@ -73,8 +74,8 @@ func tickAfter(s Schedule, t time.Time) (time.Time, error) {
 	return tick, nil
 }
 
-// newestDue returns the last tick that is due at now, given one that is, and the
-// tick that follows it.
+// newestDue returns the last tick that is due at now, given one that is, and
+// the tick that follows it.
 func newestDue(s Schedule, due, now time.Time) (newest, next time.Time, err error) {
 	// A clock that is set after booting can jump over decades of ticks, so bisect.
 	// No tick lies between end and now.

@@ -1,6 +1,6 @@
 // Package access gives packages leader and schedule what they need from a
-// Locker beyond its public API. Package redislock sets the variables. It imports
-// this package, so its types appear here as any.
+// Locker beyond its public API. Package redislock sets the variables. It
+// imports this package, so its types appear here as any.
 package access
 
 import (

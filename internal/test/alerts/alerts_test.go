@@ -144,8 +144,8 @@ func (s scenario) run(t *testing.T) (series []map[string]string) {
 
 type object = map[string]any
 
-// expectation returns a promtool test that expr yields 1 for each module, with the
-// given further labels, or that it yields nothing.
+// expectation returns a promtool test that expr yields 1 for each module, with
+// the given further labels, or that it yields nothing.
 func (s scenario) expectation(expr, labels string, present bool) object {
 	var samples []object
 	for _, module := range modules {

@@ -209,8 +209,8 @@ func (c *checker) jobSucceeded(run *jobRun) {
 	})
 }
 
-// checkRepeats checks that no run followed the completion of its tick or a later
-// one, unless Redis may have lost the record.
+// checkRepeats checks that no run followed the completion of its tick or a
+// later one, unless Redis may have lost the record.
 func (c *checker) checkRepeats(r *record) {
 	for i, done := range c.standby.runs {
 		for _, later := range c.standby.runs[i+1:] {
