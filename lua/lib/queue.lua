@@ -54,7 +54,11 @@ end
 
 -- Queues a ticket at place, unless it is queued already, and reports success.
 local function enqueue(text, place, lifetime)
-  if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) then return false end
+  if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) then
+    -- A full server refuses ZADD even for a ticket that it has.
+    local score = redis.pcall('ZSCORE', KEYS[3], text)
+    if not score or failed(score) then return false end
+  end
   redis.pcall('PEXPIRE', KEYS[3], lifetime)
   return true
 end

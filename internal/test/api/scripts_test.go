@@ -424,3 +424,19 @@ func runScript(t *testing.T, r *fakeRedis, name string, keys []string, args ...a
 	require.NoError(t, err)
 	return strings.TrimPrefix(fmt.Sprint(reply), protocol.NewToken(args[0].(string)).Tag()+" ")
 }
+
+// A full server refuses ZADD even for a ticket that is queued. A waiter that
+// believed itself unqueued would subscribe again, and look dead meanwhile.
+func TestFullServerReportsAQueuedTicket(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		holder := r.acquire("a", time.Hour)
+		waiter := lineUp(t.Context(), r.locker())
+		r.OnCommand(func(cmd string, _ ...string) string {
+			return map[string]string{"ZADD": "OOM command not allowed when used memory > 'maxmemory'."}[cmd]
+		})
+		time.Sleep(time.Minute)
+		require.NoError(t, holder.Release(t.Context()))
+		require.NoError(t, servedNow(t, waiter).Release(t.Context()))
+		require.Empty(t, r.Logged(""))
+	})
+}
