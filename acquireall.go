@@ -30,10 +30,12 @@ const MaxNames = 100_000
 // extra round trip too.
 //
 // AcquireAll waits for taken names one at a time, as [Locker.Acquire] does.
-// Meanwhile it may hold some of the others, but for no longer than the call had
-// taken before that wait. If no single wait exceeds W, it waits at most (n+3)*W
-// for n names, however busy they are. Every lease has at least 90% of ttl left
-// on return, if one pass over the names takes less than 2% of it.
+// Meanwhile it may hold some of the others. It releases them if that one wait
+// takes longer than the whole call before it.
+//
+// If no single wait exceeds W, AcquireAll waits at most (n+3)*W for n names,
+// however busy they are. Every lease has at least 90% of ttl left on return, if
+// one pass over the names takes less than 2% of it.
 //
 // ctx, the options and the errors are those of Acquire, and apply to the whole
 // set. [WithMinHold] and [WithMaxHold] count from the last grant. [Error.Key]

@@ -110,8 +110,8 @@ func New(client Client, opts ...Option) *Locker {
 // A majority decides every result. The differences from one server are:
 //
 //   - Requests go to all servers at once and return when enough have replied.
-//     [WithNodeTimeout] limits the wait for each server. A server that has been
-//     silent for a second is probed every 200 ms and otherwise skipped.
+//     [WithNodeTimeout] limits the wait for each server. A server that stays
+//     silent is skipped, except for frequent probes.
 //   - Acquiring and Resume take two round trips, to record the fence on a
 //     majority. Other requests take one, and a handoff to a waiter three.
 //   - If simultaneous TryAcquire calls split the votes, they vote again, so that
@@ -120,11 +120,9 @@ func New(client Client, opts ...Option) *Locker {
 //   - [ErrNotAcquired] means that the name is taken on so many servers that no
 //     majority is possible. If the result depends on unresponsive servers, the
 //     error names them instead, and Acquire waits for them.
-//   - Waiters are served in order and woken by the release, but also check every
-//     500 ms. Those without channel permissions poll, as do older versions of
-//     this package. To give them a chance, a name that has had waiters for 5
-//     seconds is left free for 40 ms each second. Once a poller has been seen,
-//     that rises to 100 ms out of every 350.
+//   - Waiters are served in order and woken by the release. Those without channel
+//     permissions poll, as do older versions of this package. To give them a
+//     chance, a name that stays contended is briefly left free now and then.
 //   - A renewal or Extend succeeds if a majority still holds the token, and then
 //     retakes servers that have lost it. A lost majority is never restored.
 //   - [WithShared] is supported, and [WithLimit] is not.
