@@ -173,7 +173,7 @@ func (a *acquisition) try(ctx context.Context) (*Lock, error) {
 		return a.finish(ctx, nil, transport.WithContextError(ctx, err))
 	}
 	if !r.Acquired {
-		if r.Named {
+		if r.HolderKnown {
 			a.blocker = newHolder(a.name(), r.Left, r.Fence, r.Value)
 		}
 		return a.finish(ctx, nil, ErrNotAcquired)

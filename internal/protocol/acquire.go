@@ -49,11 +49,11 @@ type AcquireReply struct {
 	Holders  int   // shared holders, the caller included; 0 for an exclusive grant
 
 	// These describe a refusal.
-	Left    time.Duration // until the next lease ends; negative for never
-	Queued  bool          // the ticket is in the queue
-	Revoked bool          // the token's lock was revoked and must be released
-	Named   bool          // Fence and Value describe the holder
-	Value   string        // the lock's value without the token
+	Left        time.Duration // until the next lease ends; negative for never
+	Queued      bool          // the ticket is in the queue
+	Revoked     bool          // the token's lock was revoked and must be released
+	HolderKnown bool          // Fence and Value describe the holder
+	Value       string        // the lock's value without the token
 
 	// A quorum sets these for a queued ticket.
 	Place   int64         // in the queue; on one Redis that is Server
@@ -93,7 +93,7 @@ func parseRefusal(reply string) (AcquireReply, error) {
 	if n[0] == leftRevoked {
 		return AcquireReply{Server: n[1], Revoked: true}, nil
 	}
-	return AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] == 1, Named: true, Fence: n[3], Value: value}, nil
+	return AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] == 1, HolderKnown: true, Fence: n[3], Value: value}, nil
 }
 
 // LeftBy reports whether an answered call left a lock or ticket in Redis, for its

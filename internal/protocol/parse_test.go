@@ -60,8 +60,8 @@ func TestParseAcquire(t *testing.T) {
 		"7":              {Acquired: true, Fence: 7, Server: 7},
 		"7 5":            {Acquired: true, Fence: 7, Server: 5},
 		"7 5 2":          {Acquired: true, Fence: 7, Server: 5, Holders: 2},
-		"0 9 5 1 7  pod": {Left: 9 * time.Millisecond, Server: 5, Queued: true, Named: true, Fence: 7, Value: " pod"},
-		"0 -1 5 0 0":     {Left: -time.Millisecond, Server: 5, Named: true},
+		"0 9 5 1 7  pod": {Left: 9 * time.Millisecond, Server: 5, Queued: true, HolderKnown: true, Fence: 7, Value: " pod"},
+		"0 -1 5 0 0":     {Left: -time.Millisecond, Server: 5, HolderKnown: true},
 		"0 -3 5 0 0 ":    {Server: 5, Revoked: true},
 	}, "", "0", "-7 5", "7 x", "7 5 2 1", "0 9 5 1")
 }

@@ -18,7 +18,7 @@ func TestParseVoteRoundTrip(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, Vote{
 			AcquireReply: AcquireReply{
-				Left: 7 * time.Millisecond, Server: 9, Queued: place > 0, Place: place, Named: true, Fence: fence, Value: " pod @1",
+				Left: 7 * time.Millisecond, Server: 9, Queued: place > 0, Place: place, HolderKnown: true, Fence: fence, Value: " pod @1",
 			},
 			PauseIn: time.Duration(pause) * time.Millisecond, Rival: rival,
 		}, v)
@@ -29,9 +29,9 @@ func TestParseVoteWithoutRival(t *testing.T) {
 	checkParser(t, ParseVote, map[string]Vote{
 		"@0 0 0 - 7 5": {AcquireReply: AcquireReply{Acquired: true, Fence: 7, Server: 5}},
 		"@4 3 0 - 0 0 5 0 0 ": {AcquireReply: AcquireReply{
-			Server: 5, Named: true, Queued: true, Place: 4, Stagger: 8 * time.Millisecond,
+			Server: 5, HolderKnown: true, Queued: true, Place: 4, Stagger: 8 * time.Millisecond,
 		}},
-		"@0 0 0 turn 0 0 5 0 0 ": {AcquireReply: AcquireReply{Server: 5, Named: true}, Reserved: true},
+		"@0 0 0 turn 0 0 5 0 0 ": {AcquireReply: AcquireReply{Server: 5, HolderKnown: true}, Reserved: true},
 	}, "@x 0 0 - 7 5", "@0 0 0 - x")
 }
 

@@ -79,7 +79,7 @@ func TestElectionRefusal(t *testing.T) {
 			r := e.refusal()
 			require.Equal(t, c.left, r.Left)
 			require.Equal(t, c.value, r.Value)
-			require.Equal(t, c.value != "", r.Named)
+			require.Equal(t, c.value != "", r.HolderKnown)
 		})
 	}
 }

@@ -87,7 +87,7 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 	}
 	w.unbatched = false
 	q.other, q.roundTrip = Holder{}, now.Sub(r.Sent)
-	if r.Named {
+	if r.HolderKnown {
 		q.other = Holder{now, r.Left, r.Fence, r.Value}
 	}
 	if r.Left >= 0 {

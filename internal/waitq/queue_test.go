@@ -416,7 +416,7 @@ func TestOutageIsRecorded(t *testing.T) {
 func TestOutageWarnings(t *testing.T) {
 	q := newQueue()
 	w := q.add("a")
-	q.attempt(w, answer{Named: true, Value: "other"})
+	q.attempt(w, answer{HolderKnown: true, Value: "other"})
 	after := func(err error) error {
 		q.fail(w, err)
 		return q.newOutage()
@@ -436,7 +436,7 @@ func TestOutageWarnings(t *testing.T) {
 func TestFailureKeepsKnownHolder(t *testing.T) {
 	q := newQueue()
 	w := q.add("a")
-	q.attempt(w, answer{Named: true, Value: "other"})
+	q.attempt(w, answer{HolderKnown: true, Value: "other"})
 	q.fail(w, io.EOF)
 	require.Equal(t, "other", q.other.Value)
 	q.remove(w, Exit{Held: true})
