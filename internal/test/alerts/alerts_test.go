@@ -69,6 +69,7 @@ type scenario struct {
 	name     string
 	workload workload
 	length   time.Duration
+	setup    func(*fakeredis.Redis) // runs before the hosts start
 	fault    func(*fakeredis.Redis) // strikes at faultTime
 	fires    string                 // the only alert that does, if any
 }
@@ -102,7 +103,7 @@ var scenarios = []scenario{
 	},
 	{
 		name: "no channels", workload: job(2 * time.Second), length: 30 * time.Minute, fires: "RedislockPolls",
-		fault: func(r *fakeredis.Redis) {
+		setup: func(r *fakeredis.Redis) {
 			r.OnCommand(func(cmd string, _ ...string) string {
 				if cmd == "SUBSCRIBE" {
 					return "NOPERM this user has no permissions to access one of the channels used as arguments"
@@ -120,6 +121,9 @@ func (s scenario) run(t *testing.T) (series []map[string]string) {
 		var hosts sync.WaitGroup
 		defer hosts.Wait()
 		defer stop()
+		if s.setup != nil {
+			s.setup(r)
+		}
 		scraper := newScraper(t)
 		for i := range 3 {
 			lk := redislock.New(r.Connect(), scraper.addHost(i)...)
