@@ -50,7 +50,8 @@ func (q *Queue) beginAttempt(w *Waiter, in *Inbox, now time.Time) Attempt {
 		q.replaceHead(now)
 	}
 	a := Attempt{Unbatched: w.unbatched, Prompt: w.prompt, Admitted: w.admitted, Arrival: w.arrival}
-	w.state, w.urgent, w.prompt, w.admitted, q.checked = attempting, false, FromReply, false, now
+	w.state, w.urgent, w.prompt, w.admitted = attempting, false, FromReply, false
+	w.asked, q.checked = now, now
 	switch inbox := in.LiveID(); {
 	case q.head == w && q.yields(now), q.head != w && !w.registered.none():
 		a.Inbox, a.Stale, a.Arrival, a.Admitted = protocol.NoInbox, w.inbox, 0, false
@@ -81,6 +82,7 @@ func (w *Waiter) expectGrant(inbox string, now time.Time) {
 // endAttempt records the result of w's attempt and schedules the next one. It
 // returns an error if w should stop waiting.
 func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now time.Time) error {
+	w.asked = time.Time{}
 	if err != nil {
 		q.contended = q.contended || r.Opposed
 		return q.attemptFailed(w, err, now)

@@ -10,6 +10,8 @@ const (
 	overloadStrikes = 3
 	// minCalm is the least time without a strike that ends an overload.
 	minCalm = 10 * time.Second
+	// leavingTrips is how many round trips a waiter needs to queue and be served.
+	leavingTrips = 4
 )
 
 // load applies rule 2 to one name. A call that runs out of time is a strike,
@@ -62,6 +64,9 @@ func (s stall) excuses(w *Waiter, now time.Time) bool { return s.cost(w) > now.S
 
 // recordExit records the exit of w, which must still be in the list.
 func (q *Queue) recordExit(w *Waiter, now time.Time) {
+	if !w.served && !w.asked.IsZero() { // Redis is at least this slow
+		q.roundTrip = max(q.roundTrip, now.Sub(w.asked))
+	}
 	counts := q.contended && !q.stall.excuses(w, now)
 	switch {
 	case w.served:
@@ -116,8 +121,7 @@ func (q *Queue) late(w *Waiter, now time.Time) bool {
 // time out in quick succession, each head would leave before its reply came. No
 // grant would ever be seen, and so no overload either.
 func (q *Queue) leaving(w *Waiter, now time.Time) bool {
-	end := q.end(w, now)
-	return q.load.stuck && end.Sub(now).Abs() < min(4*q.roundTrip, end.Sub(w.joined)/8)
+	return q.load.stuck && q.end(w, now).Sub(now).Abs() < leavingTrips*q.roundTrip
 }
 
 // choose returns the waiter that should be the head, or nil if all are canceled.

@@ -37,6 +37,7 @@ type Waiter struct {
 	watched bool // the end of its function is reported to Queue.recordFinish
 
 	due       time.Time // of the next attempt; zero while parked
+	asked     time.Time // when the attempt in flight began; zero if there is none
 	urgent    bool      // it may have missed a grant since its last attempt began
 	prompt    Source    // the handoff or push that made the next attempt due, if any
 	admitted  bool      // see protocol.Registration; for the next attempt only

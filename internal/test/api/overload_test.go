@@ -166,6 +166,31 @@ func TestOverloadKeepsThroughput(t *testing.T) {
 	}
 }
 
+// Redis slows down until most calls time out before their reply. Every one that
+// is queued nevertheless costs an attempt and a withdrawal.
+func TestTimeoutsDoNotFloodASlowRedis(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.SetRTT(100 * time.Microsecond)
+		r.acquire("a", time.Minute)
+		lk := r.locker()
+		var calls sync.WaitGroup
+		for i := range 1000 {
+			if i == 99 {
+				r.SetRTT(40 * time.Millisecond)
+			}
+			calls.Go(func() {
+				assert.Error(t, limitedCalls["deadline"](t.Context(), lk, 300*time.Millisecond, func(context.Context, *redislock.Lock) error { return nil }))
+			})
+			time.Sleep(3 * time.Millisecond)
+		}
+		requests := r.Requests(opAcquire) + r.Requests(opRelease)
+		calls.Wait()
+		require.NoError(t, lk.Drain(t.Context()))
+		t.Log(requests, "requests")
+		require.Less(t, requests, 150)
+	})
+}
+
 func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
 	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
 	for name, mode := range lockModes {
