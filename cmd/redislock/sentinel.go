@@ -19,12 +19,13 @@ func (s *servers) configureSentinel() error {
 		return err
 	}
 	// go-redis parses these parameters, but the client could not honor them.
+	// A writable replica would grant a lock that the primary has granted too.
 	parameters := s.addresses[0].url.Query()
 	if cmp.Or(parameters.Get("master_name"), s.sentinel) != s.sentinel {
 		return usageErrorf("-sentinel and the parameter master_name name different primaries")
 	}
 	for name, required := range map[string]bool{
-		"route_by_latency": false, "route_randomly": false, "context_timeout_enabled": true,
+		"route_by_latency": false, "route_randomly": false, "replica_only": false, "context_timeout_enabled": true,
 	} {
 		if value, err := strconv.ParseBool(parameters.Get(name)); err == nil && value != required {
 			return usageErrorf("-sentinel does not support %s=%t", name, value)

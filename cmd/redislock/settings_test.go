@@ -93,6 +93,7 @@ var settingCases = []settingCase{
 	{urls: "redis://H?addr=H", refused: "one quorum"},
 	{urls: "redis://H?master_name=primary", refused: "one quorum cluster"},
 	{urls: "redis://H?master_name=other", refused: allModes},
+	{urls: "redis://H?replica_only=true", refused: "one quorum cluster sentinel"},
 	{urls: "redis://H?route_randomly=true", refused: "one quorum sentinel"},
 	{urls: "redis://H?route_by_latency=true", refused: "one quorum sentinel"},
 	{urls: "redis://H?context_timeout_enabled=false", refused: allModes},
