@@ -45,10 +45,23 @@ local function announce_next_expiry(ticket, holders)
   if readable and left < DEFAULT_POLL then push(ticket, '0 ' .. left) end
 end
 
--- Asks the shared waiters behind the first to retry after BLOCKED_RETRY. A few are
--- enough, since any retry serves the whole queue.
+-- Any retry serves the whole queue, so only this many waiters behind the first
+-- watch for its death. The others keep to their regular checks.
+local WATCHERS = 16
+
+-- Reports whether the waiter with this token is among the watchers, or will be once
+-- it is queued.
+local function is_watcher(token)
+  local front = tickets_between(0, WATCHERS)
+  for _, ticket in ipairs(front) do
+    if ticket.token == token then return true end
+  end
+  return #front <= WATCHERS
+end
+
+-- Asks the shared waiters among the watchers to retry after BLOCKED_RETRY.
 local function alert_shared_waiters()
-  for _, ticket in ipairs(tickets_between('1', '16')) do
+  for _, ticket in ipairs(tickets_between(1, WATCHERS)) do
     if ticket.limit then push(ticket, '0 ' .. BLOCKED_RETRY) end
   end
 end
@@ -87,7 +100,8 @@ local function admit(holders, retention, own, last)
     end
   end
   if behind_writer and last then alert_shared_waiters() end
-  if own and own.limit and (behind_writer or fits(own.limit, holders)) then own.retry = own.retry or BLOCKED_RETRY end
+  local blocked = own and own.limit and (behind_writer or fits(own.limit, holders))
+  if blocked and not own.retry and is_watcher(own.token) then own.retry = BLOCKED_RETRY end
   return last
 end
 
