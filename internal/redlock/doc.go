@@ -6,7 +6,8 @@
 //
 // Each call on a claim is an operation, which consists of rounds. A round sends
 // one request to several nodes and counts the replies as votes. A ballot is a
-// round that takes or keeps nodes: an election for Acquire, a renewal for Extend.
+// round that takes or keeps nodes: an election for Acquire, and a reelection for
+// Extend.
 //
 // # Fences
 //
@@ -39,6 +40,11 @@
 // A release frees each node and wakes the first waiter, which then collects its
 // votes like any other caller, while the nodes refuse later ones. A handoff
 // takes three round trips. The order only withholds votes: if nodes disagree or
-// a wakeup is lost, waiters lose time, and exclusion is unaffected. See
-// lua/lib/turns.lua.
+// a wakeup is lost, waiters lose time, and exclusion is unaffected.
+//
+// Two things happen without a message, and only an attempt reveals them. The
+// woken waiter may be frozen, so a release also asks the next few to check. The
+// holder may die, so each waiter checks after the end of the lease, the later
+// the further back it stands. A crowd of waiters thus costs no more than its
+// regular checks. See lua/lib/turns.lua.
 package redlock

@@ -12,15 +12,15 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// A renewal is a ballot for an extension, with what the nodes replied.
-type renewal struct {
+// A reelection is a ballot for an extension, with what the nodes replied.
+type reelection struct {
 	*ballot
 	held      protocol.ExtendReply // from a node that holds the token
 	available map[*node]string     // see protocol.ExtendReply.Record
 	revoked   bool
 }
 
-func (r *renewal) record(n *node, text string) (bool, error) {
+func (r *reelection) record(n *node, text string) (bool, error) {
 	reply, err := protocol.ParseExtend(text)
 	switch {
 	case reply.Held:
@@ -45,9 +45,9 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	op := c.begin(ctx, a.TTL, cutoff)
 	defer op.end()
 
-	r := op.renew(a)
+	r := op.reelect(a)
 	for runoffs := 0; r != nil && a.From != "" && op.swapBack(r, runoffs); runoffs++ {
-		r = op.renew(a)
+		r = op.reelect(a)
 	}
 	reply := protocol.ExtendReply{Sent: op.began}
 	switch {
@@ -80,9 +80,9 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	return protocol.ExtendReply{Sent: r.sent, Held: true, Fence: fence, Floor: floor}, nil
 }
 
-// renew sends an extension and counts its votes. It returns nil if the claim is
+// reelect sends an extension and counts its votes. It returns nil if the claim is
 // closed.
-func (op *operation) renew(a backend.ExtendAttempt) *renewal {
+func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 	op.mu.Lock()
 	if op.closed {
 		op.mu.Unlock()
@@ -93,7 +93,7 @@ func (op *operation) renew(a backend.ExtendAttempt) *renewal {
 			n.health.probeNow()
 		}
 	}
-	r := &renewal{ballot: op.newBallot(), available: make(map[*node]string)}
+	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string)}
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{
 			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,

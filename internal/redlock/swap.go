@@ -9,7 +9,7 @@ import (
 // have split the nodes among their tokens, it restores the old token and
 // reports that a runoff should follow. Otherwise the votes stay with the new
 // token, and cleanup frees them if the call fails.
-func (op *operation) swapBack(r *renewal, runoffs int) bool {
+func (op *operation) swapBack(r *reelection, runoffs int) bool {
 	if r.won() {
 		return false
 	}
@@ -36,7 +36,7 @@ func (op *operation) hasNewHolder(old string) bool {
 }
 
 // removeOldToken cleans up the nodes that failed to answer a successful swap.
-func (op *operation) removeOldToken(r *renewal) {
+func (op *operation) removeOldToken(r *reelection) {
 	for i, v := range r.votes {
 		if r.from != "" && v.err != nil {
 			op.quorum.nodes[i].cleaner.Add(&cleanup.Task{

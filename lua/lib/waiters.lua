@@ -8,8 +8,6 @@
 local LAST = '0'
 -- The score of a reader that has been told to enter. It sorts before every place.
 local CALLED = '0'
--- The most tickets that one loop visits. The next script continues.
-local MAX_VISITS = 1000
 -- A waiter is told its exact rank only among the first few.
 local MAX_AHEAD = 16
 
@@ -47,7 +45,7 @@ end
 -- Returns the first ticket, or nil. It drops waiters that are dead, and the one
 -- whose token is overdue; their next attempt restores their place.
 local function first_live(overdue)
-  for _ = 1, MAX_VISITS do
+  for _ = 1, MOST_SERVED do
     local text = waiter_at(0)
     if not text then return nil end
     local ticket = parse_ticket(text)
@@ -69,7 +67,7 @@ end
 -- the score CALLED keeps it from visiting, or waking, all the others again.
 local function call_readers(caller)
   local rank = count_called()
-  for _ = 1, MAX_VISITS do
+  for _ = 1, MOST_SERVED do
     local text = waiter_at(rank)
     if not text then return false end
     local ticket = parse_ticket(text)

@@ -2,7 +2,7 @@
 -- another waiter's turn. A token that has the vote gets it again.
 --
 -- Keys: lock, fence, queue, leases, holders, waiters, turn.
--- Reply: that of acquire.lua. On a contended name "@place ahead due rival" precedes it:
+-- Reply: that of acquire.lua, after "@place ahead due rival " except in the common case:
 --   place   the ticket's, or 0
 --   ahead   how many waiters will check before the caller has to
 --   due     the ms until the next pause, or 0
@@ -40,6 +40,7 @@ if not shared and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
   if fence then return answer(token, fence .. at) end
 end
 
+-- include: refusal
 -- include: describe
 -- include: distinct
 -- include: turns
@@ -62,20 +63,18 @@ local function reserved(current, called)
   return grace_left() or BLOCKED_RETRY
 end
 
--- Adds the caller to the shared holders with add, which is share or add_holder. It
--- returns an error reply, or nil.
-local function join(add, fence)
-  local ok, err = pcall(add, token, string.sub(value, #token + 1), ttl, fence)
-  if ok then return nil end
-  if add == share then redis.call('DEL', KEYS[1]) end
-  return refused('HSET, HDEL, ZADD, ZSCORE or ZRANGE', failed(err) and err or {err = err})
+-- Adds the caller to that many shared holders, and returns nil or an error reply.
+local function join(holders, fence)
+  local err = try_to_join(holders, token, string.sub(value, #token + 1), ttl, fence)
+  if err and holders == 0 then redis.call('DEL', KEYS[1]) end
+  return err
 end
 
 -- Gives the caller the vote if current, the value of the lock key, allows that. It
 -- returns the fence, or nil and any error.
 local function vote(current)
   local fence, err = take()
-  if fence then return fence, shared and join(share, fence) end
+  if fence then return fence, shared and join(0, fence) end
   -- Without memory for a new lock, a held one can still be confirmed or waited for.
   if err and not (current and out_of_memory(err)) then return nil, err end
 
@@ -92,13 +91,52 @@ local function vote(current)
 
   -- A marker without holders is about to expire, or its holders were evicted and
   -- may still be at work. Either way the caller waits.
-  if not admits(current, shared) or count_holders() == 0 then return nil end
+  local holders = admits(current, shared) and count_holders() or 0
+  if holders == 0 then return nil end
   fence, err = mint_fence(retention)
-  return fence, err or join(add_holder, fence)
+  return fence, err or join(holders, fence)
 end
 
-local function reply(own_place, ahead, rival, text)
-  return answer(token, string.format('@%s %d %d %s ', own_place or LAST, ahead, next_pause(), rival) .. text)
+local function header(own_place, ahead, rival)
+  return string.format('@%s %d %d %s ', own_place or LAST, ahead, next_pause(), rival)
+end
+
+-- Ends a request that has the vote, or has failed with err.
+local function grant(fence, err)
+  if contended then leave(ticket) end
+  if not err and shared then
+    fence = distinct_fence(token, retention, floor, rank, nodes)
+  elseif not err then
+    turn.writer = UNSET
+  end
+  close_turn({token = token, shared = shared})
+  return err or header(nil, 0, NO_RIVAL) .. fence .. at .. (shared and ' ' .. count_holders() or '')
+end
+
+-- Ends a request that gets no vote. queued is the ticket's place, if any, and wait is
+-- the result of reserved.
+local function refuse(current, queued, wait)
+  if polling and not shared and shared_since(current) then
+    turn.writer, contended = after(WRITER_WINDOW), true
+  end
+  contended = contended or queued
+  local ahead = queued and count_ahead(ticket) or 0
+  local _, woke = close_turn({token = token, shared = shared, more = wait and pause_left()})
+
+  -- The marker stays: this may be a late request from a holder still at work.
+  if standing(current, token) == 'revoked' then
+    return header(queued, 0, NO_RIVAL) .. refusal(false, LEFT_REVOKED, '0 ')
+  end
+  local left, holder = nil, '0 roll:'
+  if current then left, holder = describe(current, last_fence()) end
+  if not wait then
+    local rival = string.match(current, '^(%x%x%x%x%x%x%x%x)%-') or string.match(current, '^shared')
+    return header(queued, ahead, rival or NO_RIVAL) .. refusal(false, left, holder)
+  end
+  -- No release has alerted the others, so the caller sees to it that the waiter it
+  -- woke takes its turn.
+  if woke then return header(queued, 0, RESERVED) .. refusal(false, grace_left(), holder) end
+  return header(queued, ahead, RESERVED) .. refusal(false, wait, holder)
 end
 
 local current = open_turn(grace_ms)
@@ -107,38 +145,10 @@ if turn.woken == token then turn.woken = UNSET end
 leave(stale)
 local called = contended and shared and is_called(ticket)
 local queued = contended and not called and take_place(ticket, place, lifetime)
+
 local wait = contended and reserved(current, called)
-local caller = {token = token, shared = shared}
-
-local fence, err
-if not wait then fence, err = vote(current) end
-if fence or err then
-  if contended then leave(ticket) end
-  if not err and not shared then turn.writer = UNSET end
-  if not err and shared then fence = distinct_fence(token, retention, floor, rank, nodes) end
-  close_turn(caller)
-  return err or reply(nil, 0, NO_RIVAL, fence .. at .. (shared and ' ' .. count_holders() or ''))
+if not wait then
+  local fence, err = vote(current)
+  if fence or err then return answer(token, grant(fence, err)) end
 end
-
-queued = queued or take_place(ticket, place, lifetime)
-local ahead = queued and count_ahead(ticket) or 0
-if polling and not shared and shared_since(current) then
-  turn.writer, contended = after(WRITER_WINDOW), true
-end
-contended, caller.more = contended or queued, wait and pause_left()
-local _, woke = close_turn(caller)
-
--- The marker stays: this may be a late request from a holder still at work.
-if standing(current, token) == 'revoked' then
-  return reply(queued, 0, NO_RIVAL, REFUSED .. ' ' .. LEFT_REVOKED .. at .. ' 0 0 ')
-end
-local left, holder, rival = nil, '0 roll:', RESERVED
-if current then left, holder = describe(current, last_fence()) end
-if wait and woke then
-  -- No release has alerted the others, so the caller sees to it that the waiter it
-  -- woke takes its turn.
-  wait, ahead = grace_left(), 0
-elseif not wait then
-  rival = string.match(current, '^(%x%x%x%x%x%x%x%x)%-') or string.match(current, '^shared') or NO_RIVAL
-end
-return reply(queued, ahead, rival, REFUSED .. ' ' .. (wait or left) .. at .. ' 0 ' .. holder)
+return answer(token, refuse(current, queued or take_place(ticket, place, lifetime), wait))
