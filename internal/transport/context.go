@@ -126,16 +126,18 @@ func WithContextError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
-	if deadline, ok := ctx.Deadline(); ok && IsTimeout(err) && !time.Now().Before(deadline) {
-		// The timer of ctx may be about to fire. The wait is bounded because
-		// a custom context can report a deadline and never end.
-		Sleep(ctx, 5*time.Millisecond)
-	}
-	if ctx.Err() == nil || IsContextError(err) || !IsTransient(err) {
+	if IsContextError(err) || !IsTransient(err) {
 		return err
 	}
 	if _, reached := limitOf(ctx); reached {
 		return err
 	}
-	return fmt.Errorf("%w: %w", ContextError(ctx), err)
+	if ctx.Err() != nil {
+		return fmt.Errorf("%w: %w", ContextError(ctx), err)
+	}
+	// On busy cores the timer of ctx can fire well after its deadline.
+	if deadline, ok := ctx.Deadline(); ok && IsTimeout(err) && !time.Now().Before(deadline) {
+		return fmt.Errorf("%w: %w", context.DeadlineExceeded, err)
+	}
+	return err
 }

@@ -197,3 +197,15 @@ func TestPermanentErrors(t *testing.T) {
 		require.False(t, Classify(err).Has(Permanent), "%v", err)
 	}
 }
+
+// An overdueContext is past its deadline, but its timer has not fired.
+type overdueContext struct{ context.Context }
+
+func (overdueContext) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
+
+func TestTimeoutAtDeadlineIsAContextError(t *testing.T) {
+	ctx, silent := overdueContext{t.Context()}, NoReply(time.Second)
+	require.ErrorIs(t, WithContextError(ctx, silent), context.DeadlineExceeded)
+	require.ErrorIs(t, WithContextError(ctx, silent), silent)
+	require.Equal(t, io.EOF, WithContextError(ctx, io.EOF))
+}

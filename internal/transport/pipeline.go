@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -140,9 +139,6 @@ func (p *pipeline) run(id int, batch []*Call) {
 			p.sendInBackground(batch)
 		} else {
 			p.send(batch)
-		}
-		if len(batch) > 1 {
-			runtime.Gosched() // let the callers queue their next requests
 		}
 		id, batch = p.next(id)
 	}
