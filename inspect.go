@@ -272,7 +272,7 @@ func (l *Lock) freeRevoked(ctx context.Context, free bool) {
 	}
 	bounded, cancel := context.WithTimeout(ctx, cleanup.AttemptTimeout)
 	defer cancel()
-	if _, err := l.claim.Release(bounded, backend.ReleaseAttempt{TTL: l.term.TTL(), WriteHook: transport.NopHook{}}); err != nil {
+	if _, err := l.claim.Release(bounded, backend.ReleaseAttempt{TTL: l.term.TTL()}); err != nil {
 		l.claim.Undo(ctx, cleanup.Revoked)
 	}
 	l.lk.queues.RetryHead(l.spec.Keys.Lock)

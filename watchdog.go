@@ -76,8 +76,8 @@ type renewalRound struct {
 	next     time.Time // if nonzero, the latest time for the next round
 }
 
-// A renewal is one request of a watchdog.
-type renewal struct {
+// A renewalRequest is one request of a watchdog.
+type renewalRequest struct {
 	*renewalRound
 	attempt backend.ExtendAttempt
 	lease   lease.Renewal
@@ -130,7 +130,7 @@ func (w *watchdog) renew() {
 
 // begin prepares a renewal, whose outcome the caller must report to end. It
 // returns false if there is nothing to send.
-func (w *watchdog) begin() (r renewal, ok bool) {
+func (w *watchdog) begin() (r renewalRequest, ok bool) {
 	r.lease = w.lock.term.BeginRenewal()
 	ttl, left := r.lease.TTL, r.lease.Remaining
 	if left <= 0 {
@@ -167,7 +167,7 @@ func (w *watchdog) begin() (r renewal, ok bool) {
 
 // end applies the outcome of r and schedules the next renewal. It does not
 // block.
-func (w *watchdog) end(r renewal, reply protocol.ExtendReply, err error) {
+func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) {
 	l := w.lock
 	switch {
 	case r.ctx.Err() != nil: // the reply may reflect this lock's own release

@@ -19,7 +19,6 @@ import (
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/clocktest"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
 )
 
@@ -175,7 +174,7 @@ func offlineLock(t *testing.T, lk *Locker) *Lock {
 	a, err := lk.newAcquisition(t.Context(), opAcquire, "a", time.Hour, acquireOptions{})
 	require.NoError(t, err)
 	lock := lk.newLock(a, waitq.Grant{Fence: 1, Anchor: time.Now()})
-	t.Cleanup(func() { lock.term.End(transport.ErrInterrupted) })
+	t.Cleanup(func() { lock.term.End(ErrReleased) })
 	return lock
 }
 

@@ -30,7 +30,7 @@ func (a *AcquireArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tr
 	}
 	r := cfg.Scripts[script].Request(timeout, keys.All(), args...)
 	r.Tag = a.Token.Tag()
-	r.WriteHook, r.Acknowledged, r.Fallback = transport.NopHook{}, isAcquired, fallback
+	r.Acknowledged, r.Fallback = isAcquired, fallback
 	return r
 }
 

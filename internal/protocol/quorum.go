@@ -57,7 +57,6 @@ func (a *VoteArgs) Request(cfg *Config, timeout time.Duration, rank int) transpo
 		a.Ticket, a.Stale, a.Place, milliseconds(cfg.QueueLifetime),
 		flag(a.Keys.Shared), flag(a.Polling), flag(a.Admitted),
 		a.Floor, int64(rank), int64(a.Nodes))
-	r.WriteHook = transport.NopHook{}
 	return r
 }
 
@@ -153,7 +152,7 @@ func (a *RetakeArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	r := cfg.turnRequest("retake", timeout, keys,
 		a.Token, a.Value, milliseconds(a.TTL), cfg.retention(a.TTL), a.Fence, a.Record,
 		flag(keys.Shared), milliseconds(cfg.TurnGrace))
-	r.WriteHook, r.Urgent = transport.NopHook{}, true
+	r.Urgent = true
 	return r
 }
 

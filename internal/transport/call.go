@@ -159,7 +159,7 @@ func (c *Call) Queued() bool { return !c.Finished() && c.Request.progress.stage.
 
 // HasReply reports whether the outcome of the call is certain, so that the
 // request cannot be executed later.
-func (c *Call) HasReply() bool { return !c.InFlight() && !MaybeExecuted(c.Err) }
+func (c *Call) HasReply() bool { return !c.InFlight() && !c.Class.Has(Executed) }
 
 // Finished reports whether Finish has been called. Unlike Done, it does not
 // make Reply and Err safe to read from another goroutine.

@@ -55,10 +55,6 @@ func (c *cluster) Do(ctx context.Context, r Request) *Call {
 
 func (c *cluster) Coalesce(n int) { c.coalescer.expect(n) }
 
-func (c *cluster) RoundTrip(addr string, calls []*Call) {
-	c.pipelineFor(route{addr: addr}).send(calls)
-}
-
 func (c *cluster) pipelineFor(r route) *pipeline {
 	c.mu.Lock()
 	defer c.mu.Unlock()

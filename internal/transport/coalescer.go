@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// coalesceWindow is the longest that a coalescer holds a request.
-const coalesceWindow = time.Millisecond
+// coalesceLimit is the longest that a coalescer holds a request.
+const coalesceLimit = time.Millisecond
 
 // A coalescer holds back an announced burst of requests so that they share a
 // round trip. Otherwise the first two would be sent alone and the rest would
@@ -36,7 +36,7 @@ func (co *coalescer) expect(n int) {
 	}
 	co.expected.Store(int32(n))
 	co.calls = make(map[*pipeline][]*Call, 1)
-	co.timer = time.AfterFunc(coalesceWindow, co.expire)
+	co.timer = time.AfterFunc(coalesceLimit, co.expire)
 }
 
 func (co *coalescer) active() bool { return co.expected.Load() > 0 }

@@ -37,11 +37,6 @@ func NewNoRetryCmd(ctx context.Context, args ...any) *NoRetryCmd {
 	return &NoRetryCmd{Cmd: *redis.NewCmd(ctx, args...)}
 }
 
-// Once and NewOnce are the former names of NoRetryCmd and NewNoRetryCmd.
-type Once = NoRetryCmd
-
-var NewOnce = NewNoRetryCmd
-
 // init makes cmd the command for r, using args as storage.
 func (cmd *NoRetryCmd) init(ctx context.Context, r *Request, args []any, withSource bool) {
 	r.encode(args, withSource)

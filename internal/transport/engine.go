@@ -42,9 +42,6 @@ type Engine interface {
 	// Primaries returns the servers that share the keyspace. It may block past
 	// the end of ctx.
 	Primaries(ctx context.Context) ([]Processor, error)
-	// RoundTrip sends calls as a batch of their own to addr, an address from
-	// NodeFor, and finishes them. It may modify the slice.
-	RoundTrip(addr string, calls []*Call)
 }
 
 // Client is the part of a go-redis client that this package uses.

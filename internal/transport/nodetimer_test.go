@@ -10,12 +10,16 @@ import (
 
 const nodeLimit = rtt + time.Millisecond
 
+type nopHook struct{}
+
+func (nopHook) OnWrite() {}
+
 // startTimed starts n calls that fail when timer expires them.
 func startTimed(t *testing.T, timer *NodeTimer, conn Conn, n int) (calls []*Call) {
 	for i := range n {
 		r := testRequest()
 		if i%2 == 0 {
-			r.WriteHook = NopHook{}
+			r.WriteHook = nopHook{}
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		c := NewCall(ctx, r)

@@ -12,7 +12,7 @@ type Request struct {
 	// Tag, if set, must begin the reply, and is removed from it along with one
 	// space. Any other reply counts as lost. While go-redis before 9.24 follows
 	// a maintenance notification, two callers can share a connection and read
-	// each other's replies.
+	// each other's replies. The last argument must be a string or an int64.
 	Tag string
 
 	Timeout   time.Duration // how long one attempt waits for its reply
@@ -38,13 +38,6 @@ type Request struct {
 // after which the request may be executed. OnWrite may be called more than once
 // and from any goroutine.
 type WriteHook interface{ OnWrite() }
-
-// NopHook is a WriteHook that only turns on write tracking, so that
-// [MaybeExecuted] is false for a request that was never written.
-type NopHook struct{}
-
-// OnWrite does nothing.
-func (NopHook) OnWrite() {}
 
 // Request returns a request to run s. It retains keys and args, which must not
 // be modified.

@@ -45,7 +45,5 @@ func (e *server) Primaries(context.Context) ([]Processor, error) {
 	return []Processor{e.client}, nil
 }
 
-func (e *server) RoundTrip(_ string, calls []*Call) { e.pipelines[laneNormal].send(calls) }
-
 // InFlight returns the round trips and queued requests of the normal lane.
 func (e *server) InFlight() (trips, queued int) { return e.pipelines[laneNormal].InFlight() }

@@ -163,7 +163,7 @@ func TestUnexpectedRepliesAreErrors(t *testing.T) {
 }
 
 func TestClientDoesNotRetryCommands(t *testing.T) {
-	require.True(t, transport.NewOnce(t.Context()).NoRetry())
+	require.True(t, transport.NewNoRetryCmd(t.Context()).NoRetry())
 	for client, options := range clients {
 		t.Run(client, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
