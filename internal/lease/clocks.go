@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/redislock/redislock/internal/window"
 )
 
 // Clocks detects leases that expire while the machine is suspended. Timers use
@@ -20,6 +22,8 @@ type Clocks struct {
 	// Now returns the current time. If nil, [time.Now] is used. Tests set it to
 	// simulate a suspension. It must not change while terms are watched.
 	Now func() time.Time
+
+	expiries window.Timers // thousands of leases may end at once
 
 	calls   atomic.Int64 // calls in flight; see Begin
 	ticking atomic.Bool  // written with mu held

@@ -3,6 +3,8 @@ package lease
 import (
 	"sync"
 	"time"
+
+	"github.com/redislock/redislock/internal/window"
 )
 
 // A Term tracks one grant through renewals and extensions until it ends. It
@@ -30,7 +32,7 @@ type Term struct {
 	length    time.Duration // validity, measured from confirmed
 	floor     time.Duration // shortest TTL of any unconfirmed extension, or 0
 	renewErr  error         // why the last renewal failed
-	expiry    *time.Timer   // nil until expiry is within timerHorizon
+	expiry    *window.Timer // nil until expiry is within timerHorizon
 }
 
 // timerHorizon is how close to expiry a lease must be to get its own timer.
@@ -141,7 +143,8 @@ func (t *Term) resetTimer() {
 	}
 	switch left := t.remaining(); {
 	case left <= timerHorizon && t.expiry == nil:
-		t.expiry = time.AfterFunc(left, t.check)
+		t.expiry = t.clocks.expiries.New(t.check)
+		fallthrough
 	case left <= timerHorizon:
 		t.expiry.Reset(left)
 	case t.expiry != nil:

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/test/clocktest"
+	"github.com/redislock/redislock/internal/window"
 )
 
 var (
@@ -432,7 +433,7 @@ func TestClocksTickOnlyWhileActive(t *testing.T) {
 			defer clocks.mu.Unlock()
 			return clocks.ticking.Load()
 		}
-		timer := func(term *Term) *time.Timer {
+		timer := func(term *Term) *window.Timer {
 			synctest.Wait()
 			term.mu.Lock()
 			defer term.mu.Unlock()

@@ -33,7 +33,7 @@ var allowedImports = map[string][]string{
 	"access":    {"dispatch"},
 	"deadline":  nil,
 	"glob":      nil,
-	"lease":     nil,
+	"lease":     {"window"},
 	"testhook":  nil,
 	"transport": nil,
 	"window":    {"deadline"},

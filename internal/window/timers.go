@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 // most overdue first. [time.AfterFunc] would start a goroutine for every timer
 // that is due. An idle group has no goroutines.
 type Timers struct {
-	Size int
+	Size int // if zero, the constant Size
 	// OnBurst, if set, is called just before n functions start together.
 	OnBurst func(n int)
 
@@ -20,6 +21,8 @@ type Timers struct {
 	wakeup  *time.Timer
 	workers int
 }
+
+func (g *Timers) size() int { return cmp.Or(g.Size, Size) }
 
 // A Timer is like a timer from [time.AfterFunc], but belongs to a group.
 type Timer struct {
@@ -67,7 +70,7 @@ func (t *Timer) Stop() bool {
 // schedule sets the wakeup for the first timer. While all workers are busy,
 // they find due timers themselves. g.mu must be held.
 func (g *Timers) schedule() {
-	switch idle := g.pending.Len() == 0 || g.workers == g.Size; {
+	switch idle := g.pending.Len() == 0 || g.workers == g.size(); {
 	case idle && g.wakeup != nil:
 		g.wakeup.Stop()
 		g.wakeup = nil // a timer cannot be reused outside its synctest bubble
@@ -80,7 +83,7 @@ func (g *Timers) schedule() {
 }
 
 func (g *Timers) fire() {
-	burst := g.take(0, g.Size)
+	burst := g.take(0, g.size())
 	if g.OnBurst != nil {
 		g.OnBurst(len(burst))
 	}
@@ -99,7 +102,7 @@ func (g *Timers) take(finished, limit int) (due []func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.workers -= finished
-	limit = min(limit, g.Size-g.workers, g.pending.Len())
+	limit = min(limit, g.size()-g.workers, g.pending.Len())
 	for len(due) < limit && time.Until(g.pending.First().Due()) <= 0 {
 		due = append(due, g.pending.Pop())
 	}

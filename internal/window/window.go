@@ -1,6 +1,6 @@
 // Package window runs any number of blocking operations on a bounded number of
-// goroutines. It keeps a large set of locks from exhausting memory, and from
-// queueing thousands of requests ahead of those of other locks.
+// goroutines. It keeps thousands of locks from exhausting memory, and a large
+// set from queueing all its requests ahead of those of other locks.
 package window
 
 import (
