@@ -141,13 +141,6 @@ func (l *lossError) Error() string { return ErrLost.Error() + ": " + l.why }
 
 func (l *lossError) Unwrap() error { return ErrLost }
 
-func (l *lossError) event() EventKind {
-	if l.revoked {
-		return EventRevoked
-	}
-	return EventLost
-}
-
 var (
 	errGone        = &lossError{why: "the key does not hold its token any more"}
 	errLostRevoked = &lossError{why: "it was revoked", revoked: true}
