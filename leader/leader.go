@@ -104,6 +104,10 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term 
 // campaign waits for one term, serves it and returns its length. It returns
 // only errors that end Run.
 func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(context.Context, int64) error) (led time.Duration, _ error) {
+	failed := func(err error) error { return host.Failed(err, "redislock: a campaign fails; trying again") }
+	if err := host.Greet(ctx); err != nil && ctx.Err() == nil {
+		_ = failed(err) // WithLock decides, and tells the observer
+	}
 	elected := false
 	var leadErr error // kept apart, since it may describe another lock
 	err := e.locker.WithLock(ctx, e.name, e.ttl, func(ctx context.Context, lock *redislock.Lock) error {
@@ -118,7 +122,7 @@ func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(c
 	case elected, errors.Is(err, redislock.ErrNotAcquired):
 		host.Served()
 	case ctx.Err() == nil:
-		return 0, host.Failed(err, "redislock: a campaign fails; trying again")
+		return 0, failed(err)
 	}
 	if errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld) {
 		return led, nil

@@ -146,7 +146,7 @@ func TestOnlyCredentialsThatHaveWorkedAreRetried(t *testing.T) {
 			return start(t, redislock.New(r.Connect(func(o *redis.Options) { o.Password = "secret" })), opts...)
 		}
 		r.RequirePassword("secret")
-		first, polling := join(), join(redislock.WithWait(0))
+		first, polling, queued := join(), join(redislock.WithWait(0)), join(redislock.WithWait(ttl))
 		first.awaitTerm(t)
 		r.RequirePassword("other")
 		r.Net.Cut()
@@ -154,7 +154,9 @@ func TestOnlyCredentialsThatHaveWorkedAreRetried(t *testing.T) {
 
 		time.Sleep(2 * ttl)
 		require.Empty(t, polling.done)
+		require.Empty(t, queued.done)
 		polling.stop()
+		queued.stop()
 		r.RequirePassword("secret")
 		first.awaitTerm(t)
 	})

@@ -4,6 +4,7 @@
 package standby
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -17,6 +18,8 @@ import (
 // for concurrent use.
 type Host struct {
 	access.Settings
+	locker *redislock.Locker
+	name   string
 
 	admitted bool // Redis has accepted the credentials
 	failing  bool // the current series of failures has been logged
@@ -24,7 +27,22 @@ type Host struct {
 
 // NewHost returns a Host that calls WithLock or Once with these arguments.
 func NewHost(locker *redislock.Locker, name string, ttl time.Duration, opts []redislock.AcquireOption) *Host {
-	return &Host{Settings: access.SettingsOf(locker, name, ttl, opts)}
+	return &Host{Settings: access.SettingsOf(locker, name, ttl, opts), locker: locker, name: name}
+}
+
+// Greet finds out whether Redis accepts the credentials, unless that is known.
+// A request for the lock may not tell in time: it can wait for hours, and then
+// return the error of an outage. Greet returns only outages, since other errors
+// may concern its own request alone. It sends nothing if h is Invalid.
+func (h *Host) Greet(ctx context.Context) error {
+	if h.admitted || h.Invalid != nil {
+		return nil
+	}
+	if _, err := h.locker.Inspect(ctx, h.name); transport.IsOutage(err) {
+		return err
+	}
+	h.Served()
+	return nil
 }
 
 // Served records that Redis answered a request, whoever holds the lock.
