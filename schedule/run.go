@@ -74,28 +74,23 @@ func (r *runner) run(ctx context.Context) error {
 		return r.host.Invalid
 	}
 	tick, err := firstTick(r.schedule, r.now())
-	if err != nil || tick.IsZero() {
+	if err != nil {
 		return err
 	}
 	defer r.host.Log.Wait(ctx)
-	for err = r.greet(ctx, tick); err == nil && ctx.Err() == nil && !tick.IsZero(); {
+	if tick.IsZero() { // as with February 30
+		r.host.Log.Warn("redislock: a schedule has no ticks; the job will not run", "key", r.host.Key)
+		return nil
+	}
+	// The first tick may be a month away, and a wrong password should show now.
+	err = r.retry(ctx, tick, func() error { return r.host.Greet(ctx) })
+	for err == nil && ctx.Err() == nil && !tick.IsZero() {
 		tick, err = r.step(ctx, tick)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
-}
-
-// greet contacts Redis ahead of the first tick, which may be a month away. A
-// wrong password then shows at once, and a right one is known to have worked.
-func (r *runner) greet(ctx context.Context, first time.Time) error {
-	return r.retry(ctx, first, func() error {
-		if _, err := r.locker.Inspect(ctx, r.name); transport.IsOutage(err) {
-			return err
-		}
-		return nil // other errors may concern Inspect alone
-	})
 }
 
 // clockCheck is the longest sleep. Timers do not follow the wall clock when it
@@ -132,7 +127,7 @@ func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
 		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), wait)...)
 		refused := !ran && errors.Is(err, redislock.ErrNotAcquired)
 		switch {
-		case ran && err != nil && !isShutdown(ctx, err):
+		case ran && err != nil: // also at shutdown, which may lose the tick
 			r.host.Log.Warn("redislock: a scheduled job failed", "key", r.host.Key, "tick", tick, "error", err)
 		case !ran && !refused && errors.Is(err, redislock.ErrNotRun):
 			return err
@@ -183,9 +178,4 @@ func (r *runner) fellBehind(tick time.Time) {
 		r.host.Log.Warn("redislock: a scheduled job is behind; going on with the newest tick", "key", r.host.Key, "tick", tick)
 	}
 	r.behind = true
-}
-
-// isShutdown reports whether a job returned err because ctx has ended.
-func isShutdown(ctx context.Context, err error) bool {
-	return ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx)))
 }

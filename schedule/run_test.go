@@ -264,17 +264,19 @@ func TestRunEndsAfterLastTick(t *testing.T) {
 		require.NoError(t, errors.Join(<-a.done, <-b.done))
 		require.Equal(t, []string{"1m0s@1m0s", "1m0s@2m0s"}, f.runsAt(2*period))
 		f.RequireNoCommands(func() { require.NoError(t, <-f.start(0).done) })
+		require.Len(t, f.Logged("has no ticks"), 1, "only a host that never had a tick warns")
 	})
 }
 
-func TestShutdownDuringJobIsNoFailure(t *testing.T) {
+func TestJobCutShortByShutdownIsLogged(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.first = takes(time.Hour)
 		h := f.start(0)
 		f.runsAt(period)
 		h.stop()
 		require.Equal(t, context.Canceled, <-h.done)
-		require.Empty(t, f.Logged(""))
+		require.Equal(t, 1, f.Log.Count(), "the warning must be written before Run returns")
+		require.Len(t, f.Logged("a scheduled job failed"), 1)
 		f.RequireFree("a")
 	})
 }
