@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -66,5 +67,6 @@ func TestRecipeLeader(t *testing.T) {
 		began, done := time.Now(), errors.New("done")
 		require.Equal(t, done, runIndexer(t.Context(), r.Locker(), "host-1", func(context.Context, int64) error { return done }))
 		require.Equal(t, time.Minute, time.Since(began))
+		synctest.Wait() // the term can end before Free has returned
 	})
 }
