@@ -171,8 +171,8 @@ func (in *Inbox) ended(err error) (pause time.Duration, again bool) {
 	return in.backoff.Next(), true
 }
 
-// reportGap makes queued waiters retry because pushes may have been lost, unless
-// a new subscription has made them do so already.
+// reportGap makes queued waiters retry because pushes may have been lost,
+// unless a new subscription has made them do so already.
 func (in *Inbox) reportGap() {
 	if !in.live.Load() || in.Flaps() {
 		in.config.Changed(in, false)

@@ -81,9 +81,9 @@ func (q *Queue) recordExit(w *Waiter, now time.Time) {
 	}
 }
 
-// recordFinish records that w's function has ended. If waiting left it too little
-// time, that is a miss too: aborted functions can drain a queue so fast that no
-// call times out in it.
+// recordFinish records that w's function has ended. If waiting left it too
+// little time, that is a miss too: aborted functions can drain a queue so fast
+// that no call times out in it.
 func (q *Queue) recordFinish(w *Waiter, now time.Time) {
 	if w.canceled() && w.began.Sub(w.joined) >= now.Sub(w.began) {
 		q.load.missed(w, now)
@@ -117,17 +117,17 @@ func (q *Queue) late(w *Waiter, now time.Time) bool {
 	return ok && !now.Before(half)
 }
 
-// leaving reports whether w will give up before Redis could serve it. When calls
-// time out in quick succession, each head would leave before its reply came. No
-// grant would ever be seen, and so no overload either.
+// leaving reports whether w will give up before Redis could serve it. When
+// calls time out in quick succession, each head would leave before its reply
+// came. No grant would ever be seen, and so no overload either.
 func (q *Queue) leaving(w *Waiter, now time.Time) bool {
 	return q.load.stuck && q.end(w, now).Sub(now).Abs() < leavingTrips*q.roundTrip
 }
 
-// choose returns the waiter that should be the head, or nil if all are canceled.
-// That is the oldest that is not leaving, or under overload the one with the most
-// time left. A call without an end is never passed over, and passes only calls
-// that are late.
+// choose returns the waiter that should be the head, or nil if all are
+// canceled. That is the oldest that is not leaving, or under overload the one
+// with the most time left. A call without an end is never passed over, and
+// passes only calls that are late.
 func (q *Queue) choose(now time.Time) (best *Waiter) {
 	overloaded := q.load.overloaded(now)
 	var bestEnd time.Time
@@ -148,7 +148,8 @@ func (q *Queue) choose(now time.Time) (best *Waiter) {
 	return best
 }
 
-// replaceHead makes the best waiter the head, which inherits the place in Redis.
+// replaceHead makes the best waiter the head, which inherits the place in
+// Redis.
 func (q *Queue) replaceHead(now time.Time) {
 	old, best := q.head, q.choose(now)
 	if best == old {
@@ -172,8 +173,8 @@ func (q *Queue) yields(now time.Time) bool {
 // maxLoads is for how many names without a queue a Table remembers strikes.
 const maxLoads = 4096
 
-// loads keeps the strikes of names between calls. In a large fleet, each process
-// has a waiter only now and then. Keys can be long, so they are hashed.
+// loads keeps the strikes of names between calls. In a large fleet, each
+// process has a waiter only now and then. Keys can be long, so they are hashed.
 type loads map[uint64]load
 
 var keySeed = maphash.MakeSeed()
@@ -188,8 +189,8 @@ func (ls loads) take(key string) (l load) {
 	return l
 }
 
-// keep stores the load of key if it still matters. If ls is full, it forgets any
-// other name.
+// keep stores the load of key if it still matters. If ls is full, it forgets
+// any other name.
 func (ls loads) keep(key string, l load) {
 	if l.strikes == 0 || time.Now().After(l.until) {
 		return

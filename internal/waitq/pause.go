@@ -44,8 +44,8 @@ func (q *Queue) leasePause(w *Waiter, remaining time.Duration, now time.Time) ti
 // slack returns for how long before w's deadline rule 4 lets the lock be free.
 func (w *Waiter) slack() time.Duration { return max(w.Deadline.Sub(w.joined)/10, minSlack) }
 
-// LastCall returns a channel that signals when to call [Table.LastCheck], or nil
-// if w has no deadline. That is early enough to still take a free lock.
+// LastCall returns a channel that signals when to call [Table.LastCheck], or
+// nil if w has no deadline. That is early enough to still take a free lock.
 func (w *Waiter) LastCall() <-chan time.Time {
 	if w.Deadline.IsZero() {
 		return nil
@@ -57,7 +57,7 @@ func (w *Waiter) LastCall() <-chan time.Time {
 // checks the lock, so it is made to do so now, unless it just has.
 func (t *Table) LastCheck(w *Waiter) {
 	t.update(w.Key, func(q *Queue, now time.Time) {
-		if q.head != nil && w.Deadline.Sub(q.checked) > w.slack() {
+		if q.head != nil && q.head.asked.IsZero() && w.Deadline.Sub(q.checked) > w.slack() {
 			q.checked = now
 			q.retryNow(q.head, now)
 		}

@@ -34,7 +34,8 @@ type placement struct {
 	pause       time.Duration // current backoff
 }
 
-// missed records that a ticket was not queued, and reports whether to resubscribe.
+// missed records that a ticket was not queued, and reports whether to
+// resubscribe.
 func (p *placement) missed(now time.Time) bool {
 	if now.Sub(p.last) > misplacedReset {
 		*p = placement{first: now}
@@ -48,8 +49,8 @@ func (p *placement) missed(now time.Time) bool {
 }
 
 // NotQueued records that a ticket was not queued. It ignores tickets that were
-// sent before the current subscription was confirmed, and a flapping inbox, where
-// Redis may have seen a disconnect that we have not.
+// sent before the current subscription was confirmed, and a flapping inbox,
+// where Redis may have seen a disconnect that we have not.
 func (in *Inbox) NotQueued(sent time.Time) {
 	if in.forward(func(m *Inbox) { m.NotQueued(sent) }) {
 		return

@@ -6,8 +6,8 @@ import "time"
 //
 // It is a state machine without a clock, a mutex or I/O. Each method takes an
 // event and its time, updates the queue, and wakes waiters or sets the times at
-// which they are due. [Table] runs it in production, and the model checker drives
-// it through every order of events.
+// which they are due. [Table] runs it in production, and the model checker
+// drives it through every order of events.
 type Queue struct {
 	poll time.Duration // longest pause between attempts
 
@@ -55,7 +55,7 @@ func (q *Queue) join(w *Waiter, now time.Time) {
 		q.retryIn(w, min(w.due.Sub(now), localWait), now)
 	case q.joinsReaders(w):
 		q.retryNow(w, now)
-	case q.late(q.head, now) && !q.head.WaitOnly:
+	case q.late(q.head, now) && !q.head.WaitOnly && q.head.registered.none():
 		q.replaceHead(now)
 	}
 }

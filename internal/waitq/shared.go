@@ -19,10 +19,11 @@ func (q *Queue) joinsReaders(w *Waiter) bool {
 
 func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
 
-// admitReaders starts the attempts of the readers that have waited together with
-// served, up to the first writer that may not be passed over. Each sends its time
-// of arrival, so that it goes ahead of exactly those tickets that came later. A
-// quorum has no common clock, and admits those that are older than served's place.
+// admitReaders starts the attempts of the readers that have waited together
+// with served, up to the first writer that may not be passed over. Each sends
+// its time of arrival, so that it goes ahead of exactly those tickets that came
+// later. A quorum has no common clock, and admits those that are older than
+// served's place.
 func (q *Queue) admitReaders(served *Waiter, now time.Time) {
 	g, placed := served.last, q.placed
 	if q.place == 0 {
@@ -58,9 +59,10 @@ func (q *Queue) admitPermits(head *Waiter, holders int, now time.Time) {
 	}
 }
 
-// sharedEnded records that a local shared holder has left. Such a release carries
-// no handoff, since concurrent ones could grant the same ticket twice. A queued
-// head gets a push, and one that polls retries, unless it is the turn of others.
+// sharedEnded records that a local shared holder has left. Such a release
+// carries no handoff, since concurrent ones could grant the same ticket twice.
+// A queued head gets a push, and one that polls retries, unless it is the turn
+// of others.
 func (q *Queue) sharedEnded(now time.Time) {
 	w := q.head
 	if w == nil || !w.registered.none() {
@@ -79,8 +81,8 @@ func (q *Queue) sharedEnded(now time.Time) {
 }
 
 // Blocked reports whether a shared request that bypasses the queue would pass a
-// local waiter that Redis does not know about. If so, it also returns the holder
-// that Redis last reported.
+// local waiter that Redis does not know about. If so, it also returns the
+// holder that Redis last reported.
 func (t *Table) Blocked(key string) (Holder, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

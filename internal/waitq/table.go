@@ -324,8 +324,8 @@ func (t *Table) setInbox(key string, in *Inbox) {
 
 // setTimer arranges to wake the head when it is due. The timer belongs to the
 // queue: a waiter would have to be woken to set its own, and most are served
-// before it fires. A timer that fires earlier is left to rearm itself, which saves
-// a reset per grant when sections are short.
+// before it fires. A timer that fires earlier is left to rearm itself, which
+// saves a reset per grant when sections are short.
 func (t *Table) setTimer(key string, e *entry, now time.Time) {
 	if e.head == nil || !e.head.due.After(now) || e.fires.After(now) && !e.head.due.Before(e.fires) {
 		return
