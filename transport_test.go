@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -374,5 +375,31 @@ func TestWrappedClusterIsDetected(t *testing.T) {
 		_, err = NewQuorum([]Client{one, client})
 		require.ErrorContains(t, err, "redislock: NewQuorum: client 2 is a *redis.ClusterClient", name)
 		require.ErrorContains(t, err, "a quorum needs single primaries", name)
+	}
+}
+
+// A hook that calls t.Fatal ends the caller's goroutine. The Locker must remain
+// usable, although the lock may stay in Redis until it expires.
+func TestHookGoexitInCallersGoroutineStrandsNobody(t *testing.T) {
+	for _, op := range []string{opAcquire, opExtend, opRelease} {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			client, hook := r.ConnectWithFaultHook()
+			lk, ctx := r.lockerOn(client), context.Background()
+			hook.Next(op, 1, runtime.Goexit, true)
+			go func() {
+				lock, _ := lk.Acquire(ctx, "a", time.Minute)
+				_ = lock.Extend(ctx, time.Minute)
+				_ = lock.Release(ctx)
+				assert.Fail(t, "the hook did not run", op)
+			}()
+			synctest.Wait()
+			lock, err := lk.Acquire(t.Context(), "a", time.Minute, WithWait(2*time.Minute))
+			require.NoError(t, err, op)
+			require.NoError(t, lock.Release(ctx), op)
+			bounded, cancel := context.WithTimeout(ctx, 5*time.Minute)
+			defer cancel()
+			require.NoError(t, lk.Drain(bounded), op)
+			requireIdle(t, lk)
+		})
 	}
 }
