@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
-	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -47,21 +46,13 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	w.Clocks.Begin()
 	defer w.Clocks.End()
 	a.lk.queues.Join(w)
-	err = transport.ErrInterrupted // remains if a client hook panics
-	defer func() {
-		interrupted := errors.Is(err, transport.ErrInterrupted)
+	defer func() { // also if a client hook calls runtime.Goexit
 		exit := waitq.Exit{Held: lock != nil, Err: err, Own: a.gaveUp || isCallerError(err)}
 		if late := a.lk.queues.Leave(w, exit); late != nil {
 			lock, err = a.lk.newLock(a, *late), nil
 		}
 		if lock != nil {
 			lock.recheck()
-		}
-		switch {
-		case interrupted && lock != nil:
-			lock.drop(ctx)
-		case interrupted:
-			a.claim.Undo(ctx, cleanup.CallerLeft)
 		}
 	}()
 	return a.waitLoop(ctx, requestCtx)
@@ -226,7 +217,7 @@ func (a *acquisition) waitLimitError(requestCtx context.Context, err error) erro
 // to a panic, and so says nothing about other waiters.
 func isCallerError(err error) bool {
 	return err != nil && (transport.IsContextError(err) || errors.Is(err, backend.ErrLate) ||
-		errors.Is(err, transport.ErrInterrupted) || errors.As(err, new(*transport.PanicError)))
+		errors.As(err, new(*transport.PanicError)))
 }
 
 // logLongWait logs a long wait once per queue. It skips a wait that is about to

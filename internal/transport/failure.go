@@ -6,15 +6,9 @@ import (
 	"time"
 )
 
-var (
-	// ErrInterrupted is the result of a call that never returned, because a
-	// client hook ended the goroutine.
-	ErrInterrupted = errors.New("interrupted by a panic or runtime.Goexit")
-
-	// ErrNotReplicated reports that too few replicas acknowledged a request. It
-	// is part of the public API, and worded for its users.
-	ErrNotReplicated = errors.New("lock is not replicated")
-)
+// ErrNotReplicated reports that too few replicas acknowledged a request. It is
+// part of the public API, and worded for its users.
+var ErrNotReplicated = errors.New("lock is not replicated")
 
 // A Failure is an error that classifies itself; see [Class]. Errors from
 // go-redis, a server or a hook are classified by their type and text instead.
