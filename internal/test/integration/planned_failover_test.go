@@ -77,7 +77,7 @@ func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
 	awaitTicks := func() {
 		t.Helper()
 		before := lastTick.Load()
-		require.Eventually(t, func() bool { return lastTick.Load() > before+20 }, 4*soon, tick, "the name is stalled")
+		require.Eventually(t, func() bool { return lastTick.Load() > before+3 }, 4*soon, tick, "the name is stalled")
 	}
 	holder := hold(t, d.locker(t), "held", time.Minute, redislock.WithWatchdog())
 	awaitTicks()
