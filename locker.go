@@ -250,7 +250,8 @@ type Finding struct {
 	//	replica      the server accepts writes but is not the only primary
 	//	latency      a round trip takes over half of a quorum's node timeout
 	//	unavailable  a server of a quorum cannot grant locks
-	//	unknown      INFO is refused or omits the eviction policy
+	//	timeout      the timeouts of a Sentinel client can make it miss a failover
+	//	unknown      Check is not allowed to test something, such as eviction
 	Code string
 
 	// Message describes the risk and what to change.

@@ -200,6 +200,18 @@ func TestLostReplyAfterRejectedReleaseSucceeds(t *testing.T) {
 	})
 }
 
+// The client notices the lost request only after the lease has expired.
+func TestWithLockReleaseRetriedAfterExpirySucceeds(t *testing.T) {
+	for _, lose := range []func(*fakeredis.Network, string) func(){(*fakeredis.Network).Delay, (*fakeredis.Network).DelayReply} {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			defer lose(r.Net, opRelease)()
+			lk := r.lockerOn(r.Connect(shortTimeouts))
+			require.NoError(t, lk.WithLock(t.Context(), "a", 100*time.Millisecond, func(context.Context, *redislock.Lock) error { return nil }))
+			require.False(t, r.Exists("lock:a"))
+		})
+	}
+}
+
 func TestQuorumUnconfirmedReleaseEndsHandle(t *testing.T) {
 	for silent := 1; silent <= 3; silent++ {
 		t.Run(fmt.Sprint(silent), func(t *testing.T) {

@@ -216,13 +216,6 @@ func TestServerReleaseRetriedAfterExpirySucceeds(t *testing.T) {
 			assert.Empty(t, r.value(t, name))
 			require.ErrorIs(t, lock.Release(t.Context()), redislock.ErrReleased)
 		})
-		t.Run(loss+"/WithLock", func(t *testing.T) {
-			name := t.Name()
-			r.relay.Once(r.opOn("release", name), action)
-			lk := r.locker(t, ioTimeout(400*time.Millisecond))
-			require.NoError(t, lk.WithLock(t.Context(), name, 200*time.Millisecond, func(context.Context, *redislock.Lock) error { return nil }))
-			assert.Empty(t, r.value(t, name))
-		})
 	}
 }
 

@@ -411,7 +411,7 @@ func TestServerReplicaDoesNotDecideOwnership(t *testing.T) {
 		require.ErrorContains(t, err, "READONLY", op)
 		require.NotErrorIs(t, err, redislock.ErrNotHeld, op)
 	}
-	require.NoError(t, lock.Err(), "the release was refused")
+	require.ErrorIs(t, lock.Err(), redislock.ErrReleased, "the release was sent")
 	client.to.Store(r.server.Client(t))
 	require.ErrorIs(t, lock.Extend(ctx, time.Minute), redislock.ErrReleased, "Release was already called")
 	require.NoError(t, lock.Release(ctx))
