@@ -86,7 +86,7 @@ func TestElectionRefusal(t *testing.T) {
 
 func TestElectionRecord(t *testing.T) {
 	e := &election{ballot: &ballot{round: emptyRound(3)}}
-	for _, reply := range []string{"@3 0 - 0 1000 30 0 7 a", "@0 0 - 0 -3 50 0 0 ", "@4 0 turn 0 1000 40 0 0 roll:"} {
+	for _, reply := range []string{"@3 0 0 - 0 1000 30 0 7 a", "@0 0 0 - 0 -3 50 0 0 ", "@4 0 0 turn 0 1000 40 0 0 roll:"} {
 		yes, err := e.record(nil, reply)
 		require.NoError(t, err)
 		require.False(t, yes, reply)
