@@ -165,7 +165,7 @@ func TestPageLogMessages(t *testing.T) {
 	for _, row := range tableRows("When", readPage(t, "docs/operations.md")) {
 		listed = append(listed, strings.Trim(row[0], "`"))
 	}
-	logged := captures(`(?:\b(?:[wW]arn\w*|log\w*|Info|Error)\(|, )"(redislock: [^"]+)"`, sources(t, isLibrary))
+	logged := captures(`(?:\b(?:[wW]arn\w*|log\w*|Debug|Info|Error)\(|, |\n\t\w+ = )"(redislock: [^"]+)"`, sources(t, isLibrary))
 	require.NotEmpty(t, logged)
 	slices.Sort(logged)
 	require.ElementsMatch(t, slices.Compact(logged), listed)
