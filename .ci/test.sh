@@ -15,7 +15,7 @@ readonly TEST_FLAGS=(-count=1 -vet=off -timeout=25m)
 readonly API_SUITE=./internal/test/api
 
 # Tests of topology changes, which go-redis versions handle differently.
-readonly TOPOLOGY_TESTS='Cluster|Sentinel|Replica|Primary'
+readonly TOPOLOGY_TESTS='Cluster|Sentinel|Replica|Primary|Failover'
 
 # Tests of behaviour that can differ between servers: permissions, errors,
 # expiry, replication, slots and what scripts may do.
@@ -132,6 +132,15 @@ test_failover() {
 	REDISLOCK_LONG_TESTS=1 realtime_test ./internal/test/integration -run="$TOPOLOGY_TESTS"
 }
 
+test_failover_newest() {
+	for_each "$NEWEST_SERVERS" test_failover_on
+}
+
+test_failover_on() {
+	use_server "$1"
+	test_failover
+}
+
 # test_servers_race runs fewer tests at once, since each needs more CPU time.
 test_servers_race() {
 	use_race_detector
@@ -143,10 +152,15 @@ test_other_servers() {
 	for_each "$SERVERS" test_on_server
 }
 
-test_on_server() {
+# use_server PACKAGE=VERSION makes the tests start that server.
+use_server() {
 	local dir
 	dir=$(server_dir "$1")
 	export REDISLOCK_REDIS_SERVER=$dir/redis-server
+}
+
+test_on_server() {
+	use_server "$1"
 	realtime_test ./internal/test/integration -run="$SERVER_SPECIFIC_TESTS" -parallel=12
 }
 
@@ -193,6 +207,14 @@ run_example() {
 # simulate prints the command that reproduces a failure, if it finds one.
 simulate() {
 	go run ./internal/test/simulation/simulate -worlds 100000 -time "$SIMULATION_TIME" -jobs 1
+}
+
+find_faults() {
+	go run ./internal/test/simulation/simulate -faults -jobs 1
+}
+
+test_crowd() {
+	go test "${TEST_FLAGS[@]}" -run='^TestCostOf' "$API_SUITE" -args -crowd=500
 }
 
 # fuzz runs in a copy of the tree, since failing inputs are written to testdata.
