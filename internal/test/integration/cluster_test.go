@@ -759,11 +759,12 @@ func (c *clusterRig) losePrimary(t *testing.T, way string, lose, restore func(*r
 	// local waiter.
 	holder := hold(t, holders, kept, 15*time.Second, redislock.WithWatchdog())
 	busy := hold(t, holders, kept+"2", 9*time.Second, redislock.WithWatchdog())
-	hold(t, holders, short, 2*time.Second)
 	local := hold(t, holders, both, time.Minute)
 	first := c.startWaiter(ctx, t, other, kept, time.Minute)
-	second := c.startWaiter(ctx, t, other, short, time.Minute)
 	third := startLocalWaiter(ctx, t, holders, both, time.Minute)
+	// Taken last, so that it does not expire while the inbox is being set up.
+	hold(t, holders, short, 2*time.Second)
+	second := c.startWaiter(ctx, t, other, short, time.Minute)
 	c.WaitReady(t, soon) // wait for replication
 
 	lose(old)

@@ -29,6 +29,9 @@ func (d *sentinelRig) failOverAsDocumented(t *testing.T) {
 	args := []string{"-c", string(script[1]), "failover.sh", redisserver.PrimaryName}
 	for _, sentinel := range d.Sentinels() {
 		args = append(args, "redis://"+sentinel.Addr())
+		// Well above the documented minimum, since a busy machine stretches the pause.
+		sentinel.Do(t, "SENTINEL", "SET", redisserver.PrimaryName, "down-after-milliseconds", 30_000, "failover-timeout", 30_000)
+		defer sentinel.Do(t, "SENTINEL", "SET", redisserver.PrimaryName, "down-after-milliseconds", 1000, "failover-timeout", 3000)
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
 	cmd.Env = append(os.Environ(), "PATH="+redisserver.PathWithCLI(t))
@@ -41,10 +44,6 @@ func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	d := newSentinelRig(t)
-	for _, sentinel := range d.Sentinels() {
-		// Well above the documented minimum, since a busy machine stretches the pause.
-		sentinel.Do(t, "SENTINEL", "SET", redisserver.PrimaryName, "down-after-milliseconds", 30_000, "failover-timeout", 30_000)
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -117,7 +117,7 @@ func (d *sentinelRig) losePrimary(t *testing.T, name string, lose, restore func(
 		return err
 	})
 	if lose == nil {
-		d.Failover(t)
+		d.failOverAsDocumented(t) // SENTINEL FAILOVER alone can lose the locks above
 	} else {
 		d.WaitForPrimary(t, old, 30*time.Second)
 	}
