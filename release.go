@@ -187,7 +187,7 @@ type releaseTime struct {
 // endReleaseAttempt.
 func (l *Lock) beginReleaseAttempt() (request backend.ReleaseAttempt, a releaseAttempt) {
 	a.at, a.inTime = time.Now(), !errors.Is(l.term.Err(), ErrLost) && !l.term.Expired()
-	request = backend.ReleaseAttempt{TTL: l.term.TTL(), Kept: l.minHoldArg(), WriteHook: (*releaseHook)(l)}
+	request = backend.ReleaseAttempt{TTL: l.term.TTL(), Kept: l.minHoldArg(), InDoubt: l.unanswered.inTime, WriteHook: (*releaseHook)(l)}
 	request.Next, a.successor = l.lk.beginHandoff(l.spec)
 	return request, a
 }

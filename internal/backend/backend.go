@@ -103,6 +103,7 @@ type ReleaseAttempt struct {
 	TTL       time.Duration // the lock's current TTL
 	Kept      protocol.MinHold
 	Unbatched bool // use a round trip of its own
+	InDoubt   bool // an earlier attempt, whose reply was lost, may have freed the lock
 	WriteHook transport.WriteHook
 	Next      Handoff
 }

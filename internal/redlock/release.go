@@ -53,7 +53,12 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 	}
 	reply := protocol.ReleaseReply{Sent: op.began, Found: r.won(), Revoked: r.lost() && revoked}
 	if r.lost() && !revoked && len(attempts) > 1 {
-		reply.Lost, reply.Revoked = c.lostBeforeRelease(op.wait, attempts)
+		v := c.review(op.wait, attempts)
+		reply.Lost, reply.Revoked = v.lost, v.revoked
+		if v.open && a.InDoubt {
+			r.count(op.wait, r.complete) // so that the error names the silent nodes
+			err = undecided(ctx, r)
+		}
 	}
 	return reply, err
 }
@@ -70,15 +75,19 @@ func (c *claim) recordRelease(r *round) [][]*transport.Call {
 	return c.releases
 }
 
-// lostBeforeRelease reports whether no attempt found the token on a majority. A
-// retry finds nothing whether the lock was lost or already released, so only
-// the earlier replies can tell. It waits for them past the node timeout, until
-// the client gives up.
-func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.Call) (lost, revoked bool) {
+// A verdict is what the attempts to release show about the lock.
+type verdict struct {
+	lost    bool // no attempt can have found the token on a majority
+	open    bool // a node shows another holder, and the silent ones would decide
+	revoked bool
+}
+
+// review judges a release whose last attempt found nothing on a majority. A
+// retry finds nothing whether the lock was lost or already released, so the
+// earlier replies count too. It waits for them past the node timeout, until the
+// client gives up.
+func (c *claim) review(ctx context.Context, attempts [][]*transport.Call) verdict {
 	q := c.quorum
-	c.mu.Lock()
-	fence := c.fence
-	c.mu.Unlock()
 	finished := make(chan int, len(attempts)*len(q.nodes))
 	for _, calls := range attempts {
 		for i, call := range calls {
@@ -86,31 +95,62 @@ func (c *claim) lostBeforeRelease(ctx context.Context, attempts [][]*transport.C
 		}
 	}
 	done := make([]int, len(q.nodes)) // finished calls, by node
-	for absent, possible := 0, 0; absent <= q.minority(); {
+	var absent, freed int
+	var taken, revoked bool
+	for range cap(finished) {
 		var i int
 		select {
 		case i = <-finished:
 		case <-ctx.Done():
-			return false, false
+			return verdict{open: true}
 		}
 		if done[i]++; done[i] < len(attempts) {
 			continue
 		}
-		// After a failed first attempt, cleanup may have freed the node.
-		freed, taken := attempts[0][i].Err != nil, false
-		for _, calls := range attempts {
-			reply, err := protocol.ParseRelease(calls[i].Reply)
-			freed = freed || reply.Found || transport.MaybeExecuted(cmp.Or(calls[i].Err, err))
-			taken = taken || backend.TakenBefore(attempts[0][i].Sent, reply, fence, c.Keys.Shared)
-			revoked = revoked || reply.Revoked
-		}
-		if !freed || taken {
+		t := c.testimonyOf(i, attempts)
+		taken, revoked = taken || t.taken, revoked || t.revoked
+		switch {
+		case t.taken || !t.mayHaveFreed:
 			absent++
-		} else if possible++; possible >= q.majority() {
-			return false, false
+		case t.answered:
+			freed++
+		}
+		if absent > q.minority() {
+			return verdict{lost: true, revoked: revoked}
+		}
+		if freed >= q.majority() {
+			return verdict{}
 		}
 	}
-	return true, revoked
+	// Another holder has a majority too, so one of the nodes that answered would
+	// show it. If none does, the silent ones get the benefit of the doubt.
+	return verdict{open: taken}
+}
+
+// A testimony sums up one node's replies to the attempts to release.
+type testimony struct {
+	answered     bool
+	mayHaveFreed bool // an attempt or cleanup may have found the token
+	taken        bool // the name had another holder before the first attempt
+	revoked      bool
+}
+
+// testimonyOf reads the calls to node i, which must have finished.
+func (c *claim) testimonyOf(i int, attempts [][]*transport.Call) (t testimony) {
+	c.mu.Lock()
+	fence := max(c.fence, c.states[i].Latest) // a late vote mints a later fence
+	c.mu.Unlock()
+	first := attempts[0][i]
+	t.mayHaveFreed = first.Err != nil // then cleanup has started
+	for _, calls := range attempts {
+		reply, err := protocol.ParseRelease(calls[i].Reply)
+		err = cmp.Or(calls[i].Err, err)
+		t.answered = t.answered || err == nil
+		t.mayHaveFreed = t.mayHaveFreed || reply.Found || transport.MaybeExecuted(err)
+		t.taken = t.taken || backend.TakenBefore(first.Sent, reply, fence, c.Keys.Shared)
+		t.revoked = t.revoked || reply.Revoked
+	}
+	return t
 }
 
 // vacate closes the claim and sends its release.

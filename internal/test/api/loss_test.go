@@ -12,6 +12,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // onEachBackend runs test on one server and on a quorum of three.
@@ -78,6 +79,57 @@ func TestFailedRequestDoesNotHideSecondHolder(t *testing.T) {
 			time.Sleep(time.Minute)
 		})
 	}
+}
+
+// Two of three addresses move, and one of them has more stale connections. The
+// first retry hears only from the other, and from the server that was released.
+func TestSilentServerDoesNotHideSecondHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		silent time.Duration
+		want   error // nil for the outage
+	}{
+		"answers the last attempt": {transport.MinBackoff + time.Millisecond, redislock.ErrNotHeld},
+		"never answers":            {time.Second, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+				err := q.WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
+					time.Sleep(time.Second)
+					q.nodes[0].FlushAll()
+					q.nodes[1].FlushAll()
+					_, err := q.locker().TryAcquire(ctx, "a", time.Minute)
+					require.NoError(t, err)
+					time.Sleep(time.Second)
+					q.nodes[0].Net.Fail(opRelease, memnet.CutRequest, 1)
+					q.nodes[1].Net.Fail(opRelease, memnet.CutRequest, 100)
+					time.AfterFunc(c.silent, q.nodes[1].Net.ClearFaults)
+					return nil
+				})
+				time.Sleep(2 * time.Minute)
+				if c.want == nil {
+					requireNoQuorum(t, err, 1)
+				} else {
+					require.ErrorIs(t, err, c.want)
+				}
+			})
+		})
+	}
+}
+
+// One server is silent, and another voted late, with a fence above the lock's.
+func TestSilentServerInventsNoSecondHolder(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		time.AfterFunc(time.Millisecond, q.nodes[0].Net.Delay(opAcquire))
+		lock := q.acquire("a", time.Minute)
+		time.Sleep(time.Second)
+		q.requireOn("a", lock.Token(), 0, 1, 2)
+		q.nodes[0].Net.Fail(opRelease, memnet.CutReply, 1)
+		q.nodes[1].Net.Fail(opRelease, memnet.CutRequest, 100)
+		err := lock.Release(t.Context())
+		q.nodes[1].Net.ClearFaults()
+		time.Sleep(2 * time.Minute)
+		require.NoError(t, err)
+	})
 }
 
 func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
