@@ -26,7 +26,16 @@ const releaseGrace = 25 * time.Millisecond
 // then on. A request that fails in transit is sent up to three times, each
 // limited by the client's timeouts. If a reply is lost and the next request
 // finds nothing, Release succeeds, unless Redis shows that the name had another
-// holder before the first request was sent.
+// holder before the first request was sent. Redis shows only the last fence and
+// the present holders, so a loss goes unreported in these cases:
+//   - Nobody has acquired the name since, or its fence record is gone.
+//   - The name is acquired again between the two requests, as a busy one is,
+//     other than by joining shared holders that show the loss.
+//   - The lock is shared, and the name is free again or still has the group of
+//     holders that the lock belonged to.
+//
+// On a quorum, if one server shows another holder and the result depends on
+// servers that do not answer, Release fails with their errors.
 //
 // The lock is released even if ctx has ended. Release then returns within 50
 // ms, if need be with an error that matches ctx.Err(), and continues in the

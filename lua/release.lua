@@ -5,7 +5,7 @@
 -- Keys: lock, fence, queue, leases, holders. While a cluster moves the slot the
 -- queue is missing, and waiters find the free lock by retrying.
 -- Replies, where code is DONE, or REVOKED if the lock was revoked:
---   "NOT_HELD time fence exclusive"            see evidence.lua
+--   "NOT_HELD time fence exclusive since"      see evidence.lua
 --   "code"                                     released
 --   "code NEXT_GRANTED fence time[ holders]"   the successor holds the lock
 --   "code NEXT_QUEUED left time fence holder"  another waiter does; see successor.lua

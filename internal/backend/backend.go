@@ -121,15 +121,21 @@ type Handoff struct {
 //
 // A later fence tells when it was minted, on the clock that also stamped the
 // reply. Subtracting its age from the present gives a time that is late if
-// anything, so a holder that a release at t made room for is never counted. A
-// shared holder learns nothing from the fences of those beside it.
+// anything, so a holder that a release at t made room for is never counted.
+//
+// A reader may join a shared holder, even one whose limit is 1, and mint a later
+// fence. A shared holder therefore trusts only the fence of a writer, or the
+// first fence of a group that began without it.
 func TakenBefore(t time.Time, r protocol.ReleaseReply, fence int64, shared bool) bool {
-	if r.LastFence <= fence || shared && !r.Exclusive {
+	later := r.LastFence
+	if r.SharedSince > fence {
+		later = r.SharedSince
+	} else if shared && !r.Exclusive {
 		return false
 	}
 	const drift = 1000 // the server's clock may run fast by one part in this many
-	age := time.Duration(r.Server-r.LastFence) * time.Microsecond
-	return age-age/drift > time.Since(t)
+	age := time.Duration(r.Server-later) * time.Microsecond
+	return later > fence && age-age/drift > time.Since(t)
 }
 
 // ErrLate reports a grant whose lease had ended when the reply arrived.

@@ -80,15 +80,16 @@ func TestParseExtend(t *testing.T) {
 func TestParseRelease(t *testing.T) {
 	checkParser(t, ParseRelease, map[string]ReleaseReply{
 		"0":              {},
-		"0 5 7 1":        {Server: 5, LastFence: 7, Exclusive: true},
-		"0 5 0 0":        {Server: 5},
+		"0 5 7 0 6":      {Server: 5, LastFence: 7, SharedSince: 6},
+		"0 5 7 1 0":      {Server: 5, LastFence: 7, Exclusive: true},
+		"0 5 0 0 0":      {Server: 5},
 		"1":              {Found: true},
 		"2":              {Revoked: true},
 		"3":              {Found: true, Repeated: true},
 		"1 1 7 5 2":      {Found: true, Next: NextGranted, Fence: 7, Server: 5, Holders: 2},
 		"1 2 9 5 7  pod": {Found: true, Next: NextQueued, Left: 9 * time.Millisecond, Server: 5, Fence: 7, Value: " pod"},
 		"2 3 9 5 7 ":     {Revoked: true, Next: NextPassed, Left: 9 * time.Millisecond, Server: 5, Fence: 7},
-	}, "", "0 5", "0 5 7 x", "1 ", "1 1 0", "1 2 9 5", "4 1 7 5")
+	}, "", "0 5", "0 5 7 1", "0 5 7 0 x", "1 ", "1 1 0", "1 2 9 5", "4 1 7 5")
 }
 
 func TestParseDone(t *testing.T) {
@@ -146,7 +147,7 @@ func TestLeftBy(t *testing.T) {
 		{"acquire", "", errors.New("OOM"), false},
 		{"release", "1 1 7 5", nil, true},
 		{"release", "0", nil, false},
-		{"release", "0 5 7 1", nil, false},
+		{"release", "0 5 7 1 0", nil, false},
 	} {
 		request := transport.Request{Script: &transport.Script{Name: c.script}}
 		left, _ := LeftBy(&transport.Call{Request: request, Reply: c.reply, Err: c.err})

@@ -82,8 +82,9 @@ type ReleaseReply struct {
 
 	// These describe the name if the token was neither found nor revoked. They and
 	// Server are zero if the server withheld them.
-	LastFence int64 // the last fence that was minted
-	Exclusive bool  // the name is taken, and not by shared holders
+	LastFence   int64 // the last fence that was minted
+	Exclusive   bool  // the name is taken, and not by shared holders
+	SharedSince int64 // the first fence of the present shared holders, or 0
 
 	Next    Next
 	Fence   int64         // the new holder's, or 0
@@ -132,9 +133,9 @@ func ParseRelease(reply string) (ReleaseReply, error) {
 
 // parseNotFound parses the reply that lua/lib/evidence.lua describes.
 func parseNotFound(reply string) (ReleaseReply, error) {
-	var n [4]int64
+	var n [5]int64
 	if count, err := integers(reply, n[:]); err != nil || count != 1 && count != len(n) {
 		return ReleaseReply{}, transport.Unexpected(reply)
 	}
-	return ReleaseReply{Server: n[1], LastFence: n[2], Exclusive: n[3] == 1}, nil
+	return ReleaseReply{Server: n[1], LastFence: n[2], Exclusive: n[3] == 1, SharedSince: n[4]}, nil
 }

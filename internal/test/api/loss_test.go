@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -15,13 +16,27 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
+var holderModes = map[string][]redislock.AcquireOption{
+	"exclusive": nil,
+	"shared":    {redislock.WithShared()},
+	"permit":    {redislock.WithLimit(1)},
+}
+
 // onEachBackend runs test on one server and on a quorum of three.
 func onEachBackend(t *testing.T, name string, test func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker)) {
+	onEachBackendFor(t, "exclusive", name, test)
+}
+
+// onEachBackendFor skips the quorum if it does not support mode.
+func onEachBackendFor(t *testing.T, mode, name string, test func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker)) {
 	t.Run(name+"/single", func(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
 			test(t, []*fakeRedis{r}, func() *redislock.Locker { return r.lockerOn(r.Connect()) })
 		})
 	})
+	if mode == "permit" {
+		return
+	}
 	t.Run(name+"/quorum", func(t *testing.T) {
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 			test(t, q.nodes, func() *redislock.Locker { return q.locker() })
@@ -50,20 +65,25 @@ func TestSlowReplyDoesNotHideLoss(t *testing.T) {
 // the name. The first request to release fails on the old connection.
 func TestFailedRequestDoesNotHideSecondHolder(t *testing.T) {
 	for name, c := range map[string]struct {
-		mode []redislock.AcquireOption
-		gone bool // the second holder has finished
+		first, second string // modes
+		gone          bool   // the second holder has finished
+		busy          bool   // a third joins it between the attempts
 	}{
-		"still held":    {},
-		"come and gone": {gone: true},
-		"reader":        {mode: []redislock.AcquireOption{redislock.WithShared()}},
+		"still held":          {first: "exclusive", second: "exclusive"},
+		"come and gone":       {first: "exclusive", second: "exclusive", gone: true},
+		"reader":              {first: "shared", second: "exclusive"},
+		"reader, new readers": {first: "shared", second: "shared"},
+		"permit":              {first: "permit", second: "permit"},
+		"busy readers":        {first: "exclusive", second: "shared", busy: true},
 	} {
-		onEachBackend(t, name, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		onEachBackendFor(t, c.first, name, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
 			err := newLocker().WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
 				time.Sleep(time.Second)
 				for _, r := range nodes {
 					r.FlushAll()
 				}
-				second, err := newLocker().TryAcquire(ctx, "a", time.Minute)
+				other := newLocker()
+				second, err := other.TryAcquire(ctx, "a", time.Minute, holderModes[c.second]...)
 				require.NoError(t, err)
 				if c.gone {
 					require.NoError(t, second.Release(ctx))
@@ -72,8 +92,14 @@ func TestFailedRequestDoesNotHideSecondHolder(t *testing.T) {
 				for _, r := range nodes {
 					r.Net.Fail(opRelease, memnet.CutRequest, 1)
 				}
+				if c.busy {
+					time.AfterFunc(time.Millisecond, func() {
+						_, err := other.TryAcquire(t.Context(), "a", time.Minute, holderModes[c.second]...)
+						assert.NoError(t, err)
+					})
+				}
 				return nil
-			}, c.mode...)
+			}, holderModes[c.first]...)
 			require.ErrorIs(t, err, redislock.ErrNotHeld)
 			require.Len(t, nodes[0].Logged("the work may have run twice"), 1)
 			time.Sleep(time.Minute)
@@ -133,33 +159,41 @@ func TestSilentServerInventsNoSecondHolder(t *testing.T) {
 }
 
 func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
-	for name, mode := range map[string][]redislock.AcquireOption{"exclusive": nil, "shared": {redislock.WithShared()}} {
-		onEachBackend(t, name, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
-			section := func() {
-				nothing := func(context.Context, *redislock.Lock) error { return nil }
-				require.NoError(t, newLocker().WithLock(t.Context(), "a", time.Minute, nothing, mode...))
+	for name, mode := range holderModes {
+		for _, next := range []string{"none", "come and gone", "still held", "sibling stays"} {
+			if next == "sibling stays" && mode == nil {
+				continue
 			}
-			lock, err := newLocker().TryAcquire(t.Context(), "a", time.Minute, mode...)
-			require.NoError(t, err)
-			time.Sleep(time.Second)
-			if mode != nil {
-				section() // a later fence beside the holder
+			onEachBackendFor(t, name, name+"/"+next, func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+				take := func(stay bool, mode ...redislock.AcquireOption) {
+					lock, err := newLocker().TryAcquire(t.Context(), "a", time.Minute, mode...)
+					require.NoError(t, err)
+					if !stay {
+						require.NoError(t, lock.Release(t.Context()))
+					}
+				}
+				lock, err := newLocker().TryAcquire(t.Context(), "a", time.Minute, mode...)
+				require.NoError(t, err)
 				time.Sleep(time.Second)
-			}
-			for _, r := range nodes {
-				r.Net.Fail(opRelease, memnet.CutReply, 1)
-			}
-			released := make(chan error, 1)
-			go func() { released <- lock.Release(t.Context()) }()
-			synctest.Wait()
-			if mode == nil {
-				section()
-			}
-			require.Empty(t, released, "the retry comes later")
-			require.NoError(t, <-released)
-			require.Empty(t, nodes[0].Logged(""))
-			time.Sleep(time.Minute)
-		})
+				if mode != nil { // a later fence beside the holder, whatever its limit
+					take(next == "sibling stays", redislock.WithShared())
+					time.Sleep(time.Second)
+				}
+				for _, r := range nodes {
+					r.Net.Fail(opRelease, memnet.CutReply, 1)
+				}
+				released := make(chan error, 1)
+				go func() { released <- lock.Release(t.Context()) }()
+				synctest.Wait()
+				if next == "come and gone" || next == "still held" {
+					take(next == "still held", mode...)
+				}
+				require.Empty(t, released, "the retry comes later")
+				require.NoError(t, <-released)
+				require.Empty(t, nodes[0].Logged(""))
+				time.Sleep(time.Minute)
+			})
+		}
 	}
 }
 

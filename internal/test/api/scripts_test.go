@@ -396,7 +396,8 @@ func TestReleaseThatFindsNothingDescribesTheName(t *testing.T) {
 		"unknown name":   {"", "", 5, protocol.ReleaseReply{}},
 		"free again":     {"", "7", 5, protocol.ReleaseReply{LastFence: 7}},
 		"another holder": {"other pod", "7", 5, protocol.ReleaseReply{LastFence: 7, Exclusive: true}},
-		"shared":         {"shared:5", "7", 5, protocol.ReleaseReply{LastFence: 7}},
+		"shared":         {"shared:5", "7", 5, protocol.ReleaseReply{LastFence: 7, SharedSince: 5}},
+		"foreign marker": {"shared:99999999999999999999", "7", 5, protocol.ReleaseReply{LastFence: 7}},
 		"foreign record": {"", "seven", 5, protocol.ReleaseReply{}},
 		"lock key only":  {"other", "7", 1, protocol.ReleaseReply{Exclusive: true}},
 	} {
