@@ -34,7 +34,7 @@ type Backend interface {
 	// subscribe there, or nil if there is none. It does not block.
 	NodeFor(key string) (addr string, on transport.Subscriber)
 	// Pushed handles a grant to a token that is not waiting. It gives the lock
-	// back if the token was withdrawn or released.
+	// back if the token was withdrawn, released or found gone.
 	Pushed(token string)
 	// Await waits for the background work of one token, or until ctx ends.
 	Await(ctx context.Context, token string)

@@ -24,6 +24,7 @@ type singleClaim struct {
 	late    bool     // there has been such a request
 	present bool     // the token may have a lock or ticket that it knows of
 	queued  bool     // Redis has reported its ticket as queued
+	resumed bool     // the token is that of an earlier claim, which may have queued it
 	inbox   string   // named by the last ticket; empty if none can be queued
 	earlier []string // named by earlier tickets, which may be queued too
 
@@ -145,6 +146,12 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.E
 	}
 	if a.Adopt && r.Held {
 		c.Metadata, c.Keys.Shared = r.Metadata, r.Shared // no Lock reads them yet
+		c.resumed = a.From == ""
+	}
+	if err == nil && !a.Adopt && !r.Held && !r.Revoked { // its owner may never release it
+		c.mu.Lock()
+		c.rememberTicket()
+		c.mu.Unlock()
 	}
 	r.Sent = call.Sent
 	return r, err
@@ -181,9 +188,7 @@ func (c *singleClaim) released(ctx context.Context) {
 // cleanUp gives the cleaner one task per ticket. c.mu must be held.
 func (c *singleClaim) cleanUp(why cleanup.Reason) {
 	state := c.Take()
-	if c.inbox != "" && (c.queued || c.late || c.present) {
-		c.s.ended.add(c.Spec, c.kept)
-	}
+	c.rememberTicket()
 	for _, inbox := range c.earlier {
 		c.addTask(why, inbox, cleanup.State{MayExist: true, Lost: state.Lost, Calls: slices.Clone(state.Calls)})
 	}

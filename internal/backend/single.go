@@ -16,8 +16,11 @@ type Single struct {
 	conn           transport.Conn
 	cfg            *protocol.Config
 	cleaner        *cleanup.Cleaner
-	ended          endedTickets
 	replicaTimeout time.Duration
+
+	// Every contended section ends a ticket. Keeping those apart stops them from
+	// displacing the rarer tickets that were withdrawn or whose lock was lost.
+	released, withdrawn endedTickets
 }
 
 // NewSingle returns the backend for one Redis. A nonzero replicaTimeout extends

@@ -12,8 +12,8 @@ import (
 //
 // A waiter withdraws its ticket, and a failover brings the ticket back. A release
 // then grants it the lock, and the push names only the token. Only tokens that
-// this Locker has withdrawn or released are listed here, so a repeated push for a
-// lock that is held or detached finds nothing.
+// this Locker has withdrawn, released or found gone are listed here, so a repeated
+// push for a lock that is held or detached finds nothing.
 //
 // It keeps two generations, and drops the older when the newer is full.
 type endedTickets struct {
@@ -50,9 +50,27 @@ func (e *endedTickets) find(token string) (t endedTicket, ok bool) {
 	return t, ok
 }
 
+// rememberTicket lists a token that has no owner any more, if it may have been
+// queued. c.mu must be held.
+func (c *singleClaim) rememberTicket() {
+	switch queued := c.resumed || c.inbox != "" && (c.queued || c.late || c.present); {
+	case queued && c.releasing:
+		c.s.released.add(c.Spec, c.kept)
+	case queued:
+		c.s.withdrawn.add(c.Spec, c.kept)
+	}
+}
+
+func (s *Single) findEnded(token string) (endedTicket, bool) {
+	if t, ok := s.released.find(token); ok {
+		return t, true
+	}
+	return s.withdrawn.find(token)
+}
+
 // Pushed implements [Backend].
 func (s *Single) Pushed(token string) {
-	if t, ok := s.ended.find(token); ok {
+	if t, ok := s.findEnded(token); ok {
 		s.cleaner.Add(&cleanup.Task{
 			Ctx: context.Background(), Reason: cleanup.StrayGrant, Keys: t.spec.Keys, Token: t.spec.Token,
 			TTL: t.spec.TTL, Kept: t.kept, State: cleanup.State{MayExist: true},

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/protocol"
 )
 
@@ -20,5 +21,23 @@ func TestEndedTicketsKeepOnlyRecentTokens(t *testing.T) {
 		ticket, ok := e.find(fmt.Sprint(i))
 		require.True(t, ok, i)
 		require.Empty(t, ticket.spec.Metadata)
+	}
+}
+
+func TestOrdinaryReleasesDoNotDisplaceWithdrawal(t *testing.T) {
+	var s Single
+	end := func(token string, released bool) {
+		c := s.Claim(protocol.Spec{Token: protocol.NewToken(token)}).(*singleClaim)
+		c.ticketSent("inbox")
+		c.queued, c.releasing = true, released
+		c.cleanUp(cleanup.CallerLeft)
+	}
+	end("withdrawn", false)
+	for i := range 20_000 {
+		end(fmt.Sprint(i), true)
+	}
+	for _, token := range []string{"withdrawn", "19999"} {
+		_, ok := s.findEnded(token)
+		require.True(t, ok, token)
 	}
 }

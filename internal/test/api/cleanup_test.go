@@ -545,8 +545,23 @@ func keepInboxOpen(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
 
 // A failover brings back a ticket whose cleanup has long finished.
 func TestGrantToForgottenTicketIsGivenBack(t *testing.T) {
-	for _, served := range []bool{false, true} {
-		t.Run(fmt.Sprint("served=", served), func(t *testing.T) {
+	// Each of these ends a lock that the ticket was granted.
+	for name, end := range map[string]func(t *testing.T, r *fakeRedis, lk *redislock.Locker, lock *redislock.Lock){
+		"withdrawn": nil,
+		"released": func(t *testing.T, _ *fakeRedis, _ *redislock.Locker, lock *redislock.Lock) {
+			require.NoError(t, lock.Release(t.Context()))
+		},
+		"lost": func(t *testing.T, r *fakeRedis, _ *redislock.Locker, lock *redislock.Lock) {
+			r.Del("lock:a")
+			require.ErrorIs(t, lock.Extend(t.Context(), time.Hour), redislock.ErrNotHeld)
+		},
+		"resumed and released": func(t *testing.T, _ *fakeRedis, lk *redislock.Locker, lock *redislock.Lock) {
+			resumed, err := lk.Resume(t.Context(), "a", lock.Detach(), time.Hour)
+			require.NoError(t, err)
+			require.NoError(t, resumed.Release(t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
 				keepInboxOpen(t, r, lk)
@@ -556,9 +571,9 @@ func TestGrantToForgottenTicketIsGivenBack(t *testing.T) {
 				synctest.Wait()
 				tickets, err := r.ZMembers("{lock:a}:queue")
 				require.NoError(t, err)
-				if served {
+				if end != nil {
 					require.NoError(t, holder.Release(ctx))
-					require.NoError(t, servedNow(t, waiter).Release(ctx))
+					end(t, r, lk, servedNow(t, waiter))
 					holder = r.acquire("a", time.Hour)
 				}
 				cancel()
