@@ -56,7 +56,10 @@ var (
 	// commandDenied captures the name. Inside a script, Redis 7.0 and earlier
 	// omit it, and the script or the transport appends it.
 	commandDenied = regexp.MustCompile(
-		`no permissions to run the '([\w|-]+)' command|can't run this command(?:[^;]*\(command ([\w ]+)\))?`)
+		`no permissions to run the '([\w|-]+)' command|can't run this command(?:[^;]*\(command ([\w, ]+)\))?`)
+
+	// sharedCommand matches a command that only shared locks use.
+	sharedCommand = regexp.MustCompile(`(?i)(?:run the '|\(command )(?:hset|hget|hdel|zscore|zcount)\b`)
 )
 
 // relatedRules lists the commands that need another rule than their own name.
@@ -72,11 +75,20 @@ var relatedRules = map[string]string{
 	"pubsub":         "+pubsub|numsub +pubsub|channels",
 }
 
+// sharedRules are advised together. Otherwise following the advice could lead to
+// a shared lock that can be acquired but not released.
+var sharedRules = []string{"+hset", "+hget", "+hdel", "+zscore", "+zcount", "+zadd", "+zrange", "+zrem"}
+
 // commandRules returns the rules that allow the commands which the text of an
 // error reports as denied. The error of a quorum can report several.
 func commandRules(text string) (rules []string) {
-	for _, match := range commandDenied.FindAllStringSubmatch(text, -1) {
+	denied := commandDenied.FindAllStringSubmatch(text, -1)
+	if len(denied) > 0 && sharedCommand.MatchString(text) {
+		rules = slices.Clone(sharedRules)
+	}
+	for _, match := range denied {
 		for command := range strings.FieldsSeq(strings.ToLower(match[1] + match[2])) {
+			command = strings.TrimSuffix(command, ",")
 			rule, related := relatedRules[command]
 			if !related {
 				rule = "+" + command

@@ -20,6 +20,7 @@ func advise(prefix, key string, err error) error {
 // Valkey 9.1 word them like 7.2.
 func TestAdviceForEveryWording(t *testing.T) {
 	const noTime = "The user executing the script can't run this command or subcommand"
+	const shared = "+hset +hget +hdel +zscore +zcount +zadd +zrange +zrem"
 	for _, tt := range []struct{ reply, want string }{
 		{"NOPERM this user has no permissions to access one of the keys used as arguments", "~app:* ~{app:*"},
 		{"NOPERM No permissions to access a key", "~app:* ~{app:*"},
@@ -30,6 +31,12 @@ func TestAdviceForEveryWording(t *testing.T) {
 		{"NOPERM this user has no permissions to run the 'evalsha' command or its subcommand", "+eval +evalsha"},
 		{"NOPERM this user has no permissions to run the 'cluster' command or its subcommand", "+cluster|slots +cluster|shards"},
 		{"NOPERM User u has no permissions to run the 'client|setname' command", "+client|setname"},
+		// A shared lock needs commands that its acquisition does not run.
+		{"ERR " + noTime + " (command HSET, HDEL, ZADD, ZSCORE or ZRANGE)", shared},
+		{"ERR ACL failure in script: User u has no permissions to run the 'zscore' command (command HSET, HDEL, ZADD, ZSCORE or ZRANGE)", shared},
+		{"ERR ACL failure in script: User u has no permissions to run the 'zadd' command (command HSET, HDEL, ZADD, ZSCORE or ZRANGE)", shared},
+		{"ERR ACL failure in script: User u has no permissions to run the 'zcount' command script: 10, on @user_script:1.", shared},
+		{"ERR ACL failure in script: User u has no permissions to run the 'zadd' command (command ZADD)", "+zadd"},
 		// The servers of a quorum.
 		{"a: " + noTime + " (command TIME); b: " + noTime + " (command TIME); c: NOPERM No permissions to access a key", "+time ~app:* ~{app:*"},
 	} {
