@@ -160,7 +160,7 @@ func TestServerCleanupIsBoundedDuringPause(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	r := newRig(t)
-	lk := r.locker(t)
+	lk := r.labelingLocker(t)
 	lock := hold(t, lk, "warm", time.Minute)
 	require.NoError(t, lock.Release(t.Context()))
 	r.server.Pause()

@@ -11,9 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -29,6 +31,33 @@ func isInboxListener(stack string) bool {
 // isCleanup reports whether a goroutine is removing orphaned locks or tickets.
 func isCleanup(stack string) bool {
 	return strings.Contains(stack, ".sendInBackground")
+}
+
+// labelingLocker returns a Locker whose goroutines get the rig's label when they
+// send a request. Cleanup is started by a timer, and so inherits none.
+func (r *rig) labelingLocker(t *testing.T) *redislock.Locker {
+	client := r.relay.Client(t)
+	client.AddHook(labelHook{labels: pprof.WithLabels(context.Background(), pprof.Labels("rig", r.label))})
+	return r.lockerWith(client)
+}
+
+type labelHook struct {
+	fakeredis.NopHook
+	labels context.Context
+}
+
+func (h labelHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		pprof.SetGoroutineLabels(h.labels)
+		return next(ctx, cmd)
+	}
+}
+
+func (h labelHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		pprof.SetGoroutineLabels(h.labels)
+		return next(ctx, cmds)
+	}
 }
 
 // stackCount matches the number of goroutines that share a stack in a profile.
@@ -78,7 +107,7 @@ func TestServerGoroutineFilters(t *testing.T) {
 
 	t.Run("cleanup", func(t *testing.T) {
 		r := newRig(t)
-		lk := r.locker(t)
+		lk := r.labelingLocker(t)
 		reply := r.relay.Once(r.opOn("acquire", "a"), redisserver.HoldReply)
 		release := r.relay.Always(r.opOn("release", "a"), redisserver.Hold)
 		ctx, cancel := context.WithCancel(t.Context())
