@@ -16,13 +16,12 @@ import (
 
 // Commands are spelled as in ACL rules.
 const (
-	requiredCommands = "set get del pexpire pttl time eval"
+	requiredCommands = "set get del exists pexpire pttl time eval"
 	pushCommands     = "subscribe publish pubsub|numsub zadd zpopmin"
 )
 
 // features lists the remaining commands, and what happens without them.
 var features = []struct{ commands, effect string }{
-	{"exists", "every request is as slow as for a contended name"}, // see required
 	{"zrem", "a waiter that gave up can still be granted the lock"},
 	{"zrange", "waiters are served late after a minimum hold and on a quorum"},
 	{"zcard", "Inspect, List, Revoke and Break fail"},
@@ -31,15 +30,6 @@ var features = []struct{ commands, effect string }{
 	{"command", "go-redis asks for the list of commands before every request"},
 	{"asking", "locks fail while their slot is migrating"},
 	{"hset hget hdel zscore zcount zadd zrange zrem", "shared locks (WithShared, WithLimit) do not work"},
-}
-
-// required returns the commands without which exclusive locks do not work. The
-// scripts of a quorum use EXISTS only as a shortcut.
-func (d *Deployment) required() string {
-	if d.isQuorum() {
-		return requiredCommands
-	}
-	return requiredCommands + " exists"
 }
 
 // A probe is the result of trying every command.
@@ -125,13 +115,13 @@ func (c *check) checkCommands(ctx context.Context) (hasKeys bool, err error) {
 	case err != nil:
 		return false, c.d.Advise(err, "")
 	case keyErr != nil && prefix != "":
-		return false, cmp.Or(p.missing(c.d.required(), keyRules(prefix, "")...), c.d.Advise(keyErr, ""))
+		return false, cmp.Or(p.missing(requiredCommands, keyRules(prefix, "")...), c.d.Advise(keyErr, ""))
 	case keyErr != nil:
 		// The names may well begin with something that the ACL allows.
 		c.report(codeUnknown, "the ACL allows only some keys, and without a prefix Check cannot tell which ones the locks use; "+
 			"move the start of the names into WithPrefix, or verify that each rule like ~app:* is paired with ~{app:*")
 	}
-	if err := p.missing(c.d.required()); err != nil {
+	if err := p.missing(requiredCommands); err != nil {
 		return false, err
 	}
 	for _, f := range features {

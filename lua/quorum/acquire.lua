@@ -35,7 +35,7 @@ end
 
 -- The common case returns early, because Redis rebuilds every function below on
 -- each run.
-if not shared and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
+if not shared and redis.call('EXISTS', KEYS[6], KEYS[7]) == 0 then
   local fence = take()
   if fence then return answer(token, fence .. at) end
 end
