@@ -88,9 +88,11 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 		return q.attemptFailed(w, err, now)
 	}
 	w.unbatched = false
-	q.other, q.roundTrip = Holder{}, now.Sub(r.Sent)
+	q.roundTrip = now.Sub(r.Sent)
 	if r.HolderKnown {
-		q.other = Holder{now, r.Left, r.Fence, r.Value}
+		q.recordHolder(Holder{now, r.Left, r.Fence, r.Value})
+	} else {
+		q.other = Holder{}
 	}
 	if r.Left >= 0 {
 		r.Left += r.Stagger

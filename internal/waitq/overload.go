@@ -10,16 +10,18 @@ const (
 	overloadStrikes = 3
 	// minCalm is the least time without a strike that ends an overload.
 	minCalm = 10 * time.Second
-	// leavingTrips is how many round trips a waiter needs to queue and be served.
-	leavingTrips = 4
+	// leavingTrips is for how many round trips a new head should stay. Each
+	// head that leaves costs Redis an attempt and a withdrawal.
+	leavingTrips = 8
 )
 
 // load applies rule 2 to one name. A call that runs out of time is a strike,
-// if there has been a local grant since the last one.
+// if the lock has moved since the last one.
 type load struct {
 	strikes int
 	until   time.Time // when the strikes are forgotten
-	stuck   bool      // no local grant since the last strike
+	stuck   bool      // the lock has not moved since the last strike
+	fence   int64     // the highest that Redis has reported for a holder
 
 	// patience is the age at which the last call was canceled. It reveals a
 	// timeout that no context states, such as that of an HTTP client.
@@ -33,7 +35,7 @@ func (l *load) overloaded(now time.Time) bool {
 // missed records that w has run out of time.
 func (l *load) missed(w *Waiter, now time.Time) {
 	if !now.Before(l.until) {
-		*l = load{}
+		*l = load{fence: l.fence}
 	}
 	age := now.Sub(w.joined)
 	if !w.expired(now) {
@@ -44,9 +46,9 @@ func (l *load) missed(w *Waiter, now time.Time) {
 	}
 }
 
-// A stall is the time between two local grants. The calls that pile up behind
-// one slow holder are short of time even after it has left, and their misses
-// say nothing about the load.
+// A stall is a time in which the lock was not seen to move. The calls that pile
+// up behind one slow holder are short of time even after it has left, and their
+// misses say nothing about the load.
 type stall struct{ from, to time.Time }
 
 // cost returns how much of its time w has lost to s.
@@ -62,19 +64,39 @@ func later(a, b time.Time) time.Time {
 // excuses reports whether w has lost most of its time to s.
 func (s stall) excuses(w *Waiter, now time.Time) bool { return s.cost(w) > now.Sub(w.joined)/2 }
 
+// recordMove records that the lock has a new holder, after standing still since
+// its last move and until the given time.
+func (q *Queue) recordMove(until, now time.Time) {
+	if s, oldest := (stall{q.moved, until}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
+		q.stall = s
+	}
+	q.moved, q.load.stuck = now, false
+}
+
+// recordHolder records the holder that Redis has reported. Local grants alone
+// would not show that the lock moves: if a round through all processes takes
+// longer than the oldest call has left, there are none.
+func (q *Queue) recordHolder(h Holder) {
+	if h.Fence > q.load.fence {
+		q.load.fence = h.Fence
+		q.recordMove(q.other.At, h.At) // many holders may have come since that report
+	}
+	q.other = h
+}
+
 // recordExit records the exit of w, which must still be in the list.
 func (q *Queue) recordExit(w *Waiter, now time.Time) {
 	if !w.served && !w.asked.IsZero() { // Redis is at least this slow
 		q.roundTrip = max(q.roundTrip, now.Sub(w.asked))
 	}
-	counts := q.contended && !q.stall.excuses(w, now)
+	q.gaveUp = q.gaveUp || !w.served && (w.expired(now) || w.canceled())
+	// A miss needs no refusal. If Redis is slow, calls can pile up for a
+	// semaphore that is never full.
+	counts := !q.stall.excuses(w, now)
 	switch {
 	case w.served:
-		w.began, w.watched = now, counts && w.RunsFunc && w.Done != nil
-		if s, oldest := (stall{q.granted, now}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
-			q.stall = s
-		}
-		q.granted, q.load.stuck = now, false
+		w.began, w.watched = now, counts && q.contended && w.RunsFunc && w.Done != nil
+		q.recordMove(now, now)
 	case !counts:
 	case w.expired(now), w.canceled() && (w == q.waiters.first || q.load.overloaded(now)):
 		q.load.missed(w, now) // a timeout would cancel the oldest first
@@ -90,13 +112,12 @@ func (q *Queue) recordFinish(w *Waiter, now time.Time) {
 	}
 }
 
-// end returns when w is expected to give up, or zero for never. A call that is
-// still waiting long after others were canceled does not share their timeout.
+// end returns when w is expected to give up, or zero for never. A call without
+// a deadline shares the timeout of those that were canceled, unless it is still
+// waiting long after them.
 func (q *Queue) end(w *Waiter, now time.Time) time.Time {
-	if p := q.load.patience; w.Done != nil && now.Sub(w.joined) < 2*p {
-		if end := w.joined.Add(p); w.Deadline.IsZero() || end.Before(w.Deadline) {
-			return end
-		}
+	if p := q.load.patience; w.Deadline.IsZero() && w.Done != nil && now.Sub(w.joined) < 2*p {
+		return w.joined.Add(p)
 	}
 	return w.Deadline
 }
@@ -119,9 +140,9 @@ func (q *Queue) late(w *Waiter, now time.Time) bool {
 
 // leaving reports whether w will give up before Redis could serve it. When
 // calls time out in quick succession, each head would leave before its reply
-// came. No grant would ever be seen, and so no overload either.
+// came, and their attempts and withdrawals would slow Redis down further.
 func (q *Queue) leaving(w *Waiter, now time.Time) bool {
-	return q.load.stuck && q.end(w, now).Sub(now).Abs() < leavingTrips*q.roundTrip
+	return q.gaveUp && q.end(w, now).Sub(now).Abs() < leavingTrips*q.roundTrip
 }
 
 // choose returns the waiter that should be the head, or nil if all are

@@ -70,6 +70,38 @@ func TestMissesWithoutGrantsAreNoOverload(t *testing.T) {
 	require.False(t, q.load.overloaded(q.now))
 }
 
+func TestMissesBehindChangingHoldersAreOverload(t *testing.T) {
+	for step, want := range []bool{false, true} {
+		q := newQueue()
+		head := q.add("head")
+		for i := range overloadStrikes {
+			q.attempt(head, answer{HolderKnown: true, Fence: int64(1 + i*step)})
+			q.miss()
+		}
+		require.Equal(t, want, q.load.overloaded(q.now), "the fence grows by %d", step)
+	}
+}
+
+func TestMissesNeedNoRefusal(t *testing.T) {
+	q := newQueue()
+	for range overloadStrikes {
+		w := q.add("permit")
+		w.Shared, w.Limit = true, 4
+		q.remove(w, Exit{Held: true})
+		q.miss()
+	}
+	require.False(t, q.contended)
+	require.True(t, q.load.overloaded(q.now))
+}
+
+func TestCancellationsDoNotShortenADeadline(t *testing.T) {
+	q := queueWithStrikes(overloadStrikes)
+	q.load.patience = time.Millisecond
+	w := q.addUntil(time.Second)
+	w.Done = make(chan struct{})
+	require.Equal(t, w.Deadline, q.end(w, q.now))
+}
+
 func TestBacklogOfASlowHolderIsNoOverload(t *testing.T) {
 	q := queueWithStrikes(0)
 	var backlog []*Waiter

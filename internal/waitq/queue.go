@@ -29,9 +29,10 @@ type Queue struct {
 	roundTrip    time.Duration // of the last request that got a reply
 	failures     failures
 
-	load    load
-	granted time.Time // of the last local grant
-	stall   stall     // the longest that the oldest waiter has sat through
+	load   load
+	gaveUp bool      // a waiter has run out of time; see leaving
+	moved  time.Time // when the lock was last seen to have a new holder
+	stall  stall     // the longest that the oldest waiter has sat through
 }
 
 // empty reports whether the queue can be discarded.

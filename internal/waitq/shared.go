@@ -19,6 +19,12 @@ func (q *Queue) joinsReaders(w *Waiter) bool {
 
 func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
 
+// shortOfTime reports whether an attempt by w, beside the head's, would probably
+// be wasted. A slow Redis would then be too busy to serve anyone in time.
+func (q *Queue) shortOfTime(w *Waiter, now time.Time) bool {
+	return q.late(w, now) || q.leaving(w, now)
+}
+
 // admitReaders starts the attempts of the readers that have waited together
 // with served, up to the first writer that may not be passed over. Each sends
 // its time of arrival, so that it goes ahead of exactly those tickets that came
@@ -31,6 +37,7 @@ func (q *Queue) admitReaders(served *Waiter, now time.Time) {
 	}
 	for w := q.waiters.first; w != nil; w = w.next {
 		switch end := q.end(w, now); {
+		case w.isReader() && w.state == parked && q.shortOfTime(w, now): // passed over
 		case w.isReader() && w.state == parked:
 			w.arrival, w.admitted = g.Server-g.Anchor.Sub(w.joined).Microseconds(), !w.joined.After(placed)
 			q.retryNow(w, now)
@@ -52,7 +59,7 @@ func (q *Queue) admitPermits(head *Waiter, holders int, now time.Time) {
 		q.retryNow(w, now)
 	}
 	// Under overload, the next best waiters are the older ones.
-	for w := head.prev; q.load.overloaded(now) && fits(w) && !q.late(w, now); w = w.prev {
+	for w := head.prev; q.load.overloaded(now) && fits(w) && !q.shortOfTime(w, now); w = w.prev {
 		if holders++; w.state == parked {
 			q.retryNow(w, now)
 		}

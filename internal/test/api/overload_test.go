@@ -61,6 +61,7 @@ type openLoad struct {
 	processes      int
 	factor         float64 // arrival rate as a multiple of the capacity
 	rtt, section   time.Duration
+	script         time.Duration // what each script takes; Redis runs one at a time
 	cycles         int           // for which calls arrive
 	jitter         bool          // sections are exponentially distributed
 	even           bool          // calls arrive at fixed intervals, at each process in turn
@@ -79,6 +80,15 @@ type outcome struct {
 func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) time.Duration) (outcomes []*outcome) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.SetRTT(l.rtt)
+		if l.script > 0 {
+			busy := make(chan struct{}, 1) // a mutex would stop the virtual clock
+			r.FailWith(func(string) string {
+				busy <- struct{}{}
+				time.Sleep(l.script)
+				<-busy
+				return ""
+			})
+		}
 		var lockers []*redislock.Locker
 		for range l.processes {
 			lockers = append(lockers, r.lockerOn(r.Connect()))
@@ -205,6 +215,27 @@ func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
 				require.GreaterOrEqual(t, finished, l.cycles*mode.capacity*3/4)
 			})
 		}
+	}
+}
+
+// Redis itself is the bottleneck, so every request for a call that is about to
+// give up takes a turn from one that could finish.
+func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
+	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
+	for name, mode := range lockModes {
+		t.Run(name, func(t *testing.T) {
+			l := openLoad{
+				mode: mode, processes: 8, factor: 3.5, rtt: time.Millisecond, section: section,
+				script: 4 * time.Millisecond, cycles: 300,
+			}
+			finished := countOutcomes(l.run(t, limitedCalls["deadline"], always(limit)), func(o *outcome) bool {
+				return o.completed && o.waited+section+after < limit
+			})
+			// A call needs two scripts, unless a release carries its ticket.
+			capacity := l.cycles * int(l.rtt+l.section) / int(2*l.script)
+			t.Logf("%d calls finish, and Redis has time for %d", finished, capacity)
+			require.GreaterOrEqual(t, finished, capacity*2/5)
+		})
 	}
 }
 
