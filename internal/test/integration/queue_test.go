@@ -385,15 +385,16 @@ func TestServerThousandWaitersSendFewRequests(t *testing.T) {
 }
 
 // Waiters get equal shares, and a turn costs one request when the releasing
-// process has another waiter.
+// process has another waiter. A grant that overtakes an attempt costs one more,
+// for cleanup.
 func TestServerTurnsAreFairAndCostOneRequest(t *testing.T) {
 	for _, shape := range []struct {
 		processes, goroutines int
 		jain, requests        float64
 	}{
-		{1, 64, 0.99, 1.05}, {8, 8, 0.98, 1.05},
-		{1, 2, 0.99, 2.05}, // there may be no local waiter to hand off to
-		{2, 1, 0.9, 2.05},  // the queue may be empty, so the faster process wins
+		{1, 64, 0.99, 1.1}, {8, 8, 0.98, 1.1},
+		{1, 2, 0.99, 2.2}, // there may be no local waiter to hand off to
+		{2, 1, 0.9, 2.2},  // the queue may be empty, so the faster process wins
 	} {
 		t.Run(fmt.Sprint(shape.processes, "x", shape.goroutines), func(t *testing.T) {
 			r := newRig(t)
