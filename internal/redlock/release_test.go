@@ -29,6 +29,8 @@ func TestReleaseLeavesSpecUnchanged(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, reply.Found)
 		require.Equal(t, spec, *c.About())
+		c.mu.Lock() // the slowest server's vote may still be counted
+		defer c.mu.Unlock()
 		require.Equal(t, time.Hour, c.cleanupTask(t.Context(), q.nodes[0], c.states[0].State).TTL, "cleanup outlasts an extended lease")
 	})
 }

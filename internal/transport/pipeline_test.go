@@ -172,8 +172,10 @@ func TestBackgroundRequestsDelayNoOthers(t *testing.T) {
 		requireReplies(t, startMany(t.Context(), conn, 1))
 		require.Equal(t, handshake+rtt, time.Since(start))
 		requireReplies(t, calls)
-		require.LessOrEqual(t, time.Since(start), handshake+6*rtt)
-		require.EqualValues(t, 1+Trips, s.dialed.Load())
+		// The first requests go alone. From go-redis 9.23, the batches that
+		// follow use a pool of their own, and so connect again.
+		require.LessOrEqual(t, time.Since(start), 2*handshake+6*rtt)
+		require.LessOrEqual(t, int(s.dialed.Load()), 1+2*Trips)
 	})
 }
 
