@@ -341,7 +341,7 @@ func TestKeepScript(t *testing.T) {
 	for _, value := range []string{"other", "tokk", "kept:other tok", "kept:tokk"} {
 		inBubbleEach("other token: "+value, func(t *testing.T, r *fakeRedis, run func([]any) string) {
 			require.NoError(t, r.Admin.Set(t.Context(), lock, value, time.Hour).Err())
-			require.Equal(t, fmt.Sprintf("0 %d 5 1", now()), run(args("", "", 0, 0, time.Minute)))
+			require.Equal(t, fmt.Sprintf("0 %d 5 1 0", now()), run(args("", "", 0, 0, time.Minute)))
 			require.Equal(t, value, r.Value(lock))
 			require.Equal(t, time.Hour, r.TTL(lock))
 		})
