@@ -192,6 +192,9 @@ func (c *Cleaner) advance(a attempt, cleared bool, err error) {
 		t.Calls = nil
 		c.retire(t)
 	case superseded:
+	case len(t.Calls) > 0 && !t.InFlight():
+		// The last of its Calls has just ended, which makes an attempt due now. A
+		// pause would outlast the wait of a caller that is about to exit.
 	case t.expired(now):
 		c.retire(t)
 	default:

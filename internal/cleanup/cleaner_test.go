@@ -91,7 +91,6 @@ func TestRequestEarnsReleaseAfterItEnds(t *testing.T) {
 				end := inFlight(t, r, task)
 				c.Add(task)
 				time.Sleep(after)
-				synctest.Wait() // an attempt may be due at the same instant
 				end(nil)
 				synctest.Wait()
 				require.Empty(t, r.LockKeys())
