@@ -19,7 +19,7 @@ race: ## test the library with the race detector, except for the model checker
 
 cover: ## write the library's coverage to cover.out; TESTS selects the suites
 	go test -p 1 -coverprofile=cover.out \
-		-coverpkg="$$(go list ./... | grep -v /internal/test/ | paste -sd, -)" $(or $(TESTS),./...)
+		-coverpkg="$$(go list ./... | grep -vE "/internal/(test/|memnet)" | paste -sd, -)" $(or $(TESTS),./...)
 	@go tool cover -func=cover.out | tail -n 1
 
 mutation: ## run mutation tests; see .ci/mutation for its settings

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/memnet"
 	"github.com/redislock/redislock/internal/test/wrapped"
 	"github.com/redislock/redislock/internal/transport"
 )

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 )
 
 // A conn is the client's end of a connection. It updates the server's clock

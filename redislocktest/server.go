@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 )
 
 // A fakeServer is an in-memory Redis with its own clock and no port.

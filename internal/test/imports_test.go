@@ -34,6 +34,7 @@ var allowedImports = map[string][]string{
 	"deadline":  nil,
 	"glob":      nil,
 	"lease":     {"window"},
+	"memnet":    nil,
 	"testhook":  nil,
 	"transport": nil,
 	"window":    {"deadline"},

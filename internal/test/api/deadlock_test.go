@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/memnet"
 )
 
 // whileHolding runs f inside WithLock.

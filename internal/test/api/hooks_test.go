@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/memnet"
 )
 
 // prefixHook is a hook that prefixes the keys of scripts by modifying the

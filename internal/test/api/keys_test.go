@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/memnet"
 )
 
 func TestEveryNameWorksOnOneNode(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/memnet"
 )
 
 // requireKept checks that a minimum hold keeps the name "a" taken for left.

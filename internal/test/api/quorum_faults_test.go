@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/transport"
 )
 

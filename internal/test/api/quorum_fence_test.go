@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 )
 
 // fencesOfTwoMajorities acquires on nodes {0, 1, 2} and then on {2, 3, 4}. The

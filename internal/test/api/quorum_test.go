@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/redlock"
-	"github.com/redislock/redislock/internal/test/memnet"
 )
 
 // A fakeQuorum is a Locker on several fake servers, numbered from 0.

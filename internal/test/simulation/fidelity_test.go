@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/memnet"
+	"github.com/redislock/redislock/internal/memnet"
 )
 
 // A process has a Locker, workers that use it, and its own link to each server.
