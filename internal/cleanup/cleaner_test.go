@@ -82,6 +82,29 @@ func TestStaleAttemptDoesNotFinishTask(t *testing.T) {
 	})
 }
 
+// A request ends, which makes a release due. Before the timer sends it, the
+// reply to an earlier release arrives. That reply must not add a pause.
+func TestStaleReplyDoesNotPostponeDueRelease(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		c := newTestCleaner(r)
+		c.timer = time.AfterFunc(time.Hour, func() {}) // the test fires it instead
+		fire := func() { c.run(); synctest.Wait() }
+		arrive := r.Net.DelayReply("release")
+		task := orphan(t, "a")
+		end := inFlight(t, r, task)
+		c.Add(task)
+		fire()
+		require.Equal(t, 1, r.Requests("release"))
+
+		end(nil)
+		arrive()
+		synctest.Wait()
+		fire()
+		require.Empty(t, r.LockKeys())
+		c.requireIdle(t)
+	})
+}
+
 func TestRequestEarnsReleaseAfterItEnds(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, Window, 10 * Window} {
 		t.Run(after.String(), func(t *testing.T) {
