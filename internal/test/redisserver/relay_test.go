@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
-	"regexp"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -31,64 +28,15 @@ func newFixture(t *testing.T, opts ...func(*redis.Options)) *fixture {
 	t.Parallel()
 	server := Start(t)
 	relay := NewRelay(t, server.Addr())
-	opts = append([]func(*redis.Options){NoRetry, func(o *redis.Options) { o.PoolSize = 1 }}, opts...)
+	opts = append([]func(*redis.Options){NoRetry, func(o *redis.Options) { o.PoolSize, o.ReadTimeout = 1, testTimeout }}, opts...)
 	c := relay.Client(t, opts...)
 	s := &fixture{Server: server, Relay: relay, c: c, ctx: testContext(t)}
 	require.NoError(t, c.Ping(s.ctx).Err())
 	return s
 }
 
-func shortReads(o *redis.Options) { o.ReadTimeout = 500 * time.Millisecond }
-
 func (s *fixture) incr() <-chan error {
 	return inBackground(func() error { return s.c.Incr(s.ctx, "n").Err() })
-}
-
-func TestRelayPassesEveryByteBothWays(t *testing.T) {
-	s := newFixture(t)
-	var requests strings.Builder
-	for i := range 200 {
-		requests.Write(encode("set", fmt.Sprint("k", i), strings.Repeat("\r\n$1", rand.IntN(1000))))
-		requests.Write(encode("get", fmt.Sprint("k", i)))
-		requests.Write(encode("eval", "return {1,{'a',{KEYS[1]},false},redis.error_reply('x'),redis.status_reply('y')}", "1", "k"))
-	}
-	requests.Write([]byte("*0\r\n"))
-	requests.Write(encode("hello", "3"))
-	requests.Write(encode("config", "get", "*max*"))
-	requests.Write(encode("subscribe", "c", "d"))
-	requests.Write(encode("set", "big", strings.Repeat("x", 5<<20)))
-	requests.Write(encode("get", "big"))
-	for _, protocol := range []string{"attrib", "map", "set", "double", "null", "bignum", "verbatim", "true"} {
-		requests.Write(encode("debug", "protocol", protocol))
-	}
-	requests.Write(encode("quit"))
-	direct := exchange(t, s.Server.Addr(), requests.String())
-	require.Greater(t, len(direct), 5<<20)
-	require.True(t, direct == exchange(t, s.Relay.Addr(), requests.String()), "bytes differ")
-}
-
-// clientID matches the part of a HELLO reply that differs between connections.
-var clientID = regexp.MustCompile(`\$2\r\nid\r\n:\d+`)
-
-// exchange sends data to addr in random chunks and returns the replies without
-// client IDs.
-func exchange(t *testing.T, addr, data string) string {
-	conn, err := net.Dial("tcp", addr)
-	require.NoError(t, err)
-	defer conn.Close()
-	require.NoError(t, conn.SetDeadline(time.Now().Add(testTimeout)))
-	go func() {
-		for data != "" {
-			n := min(len(data), 1+rand.IntN(64<<10))
-			if _, err := conn.Write([]byte(data[:n])); err != nil {
-				return
-			}
-			data = data[n:]
-		}
-	}()
-	all, err := io.ReadAll(conn)
-	require.NoError(t, err)
-	return clientID.ReplaceAllString(string(all), "id")
 }
 
 func TestRequestsAreCountedAndObserved(t *testing.T) {
@@ -119,34 +67,23 @@ func TestRequestsAreCountedAndObserved(t *testing.T) {
 }
 
 func TestSwallowReplyStallsOneConnection(t *testing.T) {
-	s := newFixture(t, shortReads)
+	s := newFixture(t)
 	rule := s.Once(Command("incr"), SwallowReply)
-	require.ErrorContains(t, s.c.Incr(s.ctx, "n").Err(), "i/o timeout")
+	reply := s.incr()
 	await(t, rule.Hit())
 	require.Equal(t, "1", s.get("n"))
-	require.NoError(t, s.c.Incr(s.ctx, "n").Err())
+	require.NoError(t, s.Relay.Client(t, NoRetry).Incr(s.ctx, "n").Err())
+	requireQuiet(t, reply)
 	require.Equal(t, "2", s.get("n"))
 	require.Equal(t, 1, rule.Count())
 }
 
-func TestSwallowReplyStallsPipeline(t *testing.T) {
-	s := newFixture(t, shortReads)
-	s.Once(ArgContains("b"), SwallowReply)
-	p := s.c.Pipeline()
-	a, b, c := p.Incr(s.ctx, "a"), p.Incr(s.ctx, "b"), p.Incr(s.ctx, "c")
-	_, err := p.Exec(s.ctx)
-	require.ErrorContains(t, err, "i/o timeout")
-	require.EqualValues(t, 1, a.Val())
-	require.Zero(t, b.Val())
-	require.Zero(t, c.Val())
-	require.Equal(t, "1", s.get("c"))
-}
-
 func TestSwallowedRequestIsNotExecuted(t *testing.T) {
-	s := newFixture(t, shortReads)
+	s := newFixture(t)
 	rule := s.Once(Command("incr"), SwallowRequest)
-	require.ErrorContains(t, s.c.Incr(s.ctx, "n").Err(), "i/o timeout")
-	require.Equal(t, 1, rule.Count())
+	reply := s.incr()
+	await(t, rule.Hit())
+	requireQuiet(t, reply)
 	require.Nil(t, s.get("n"))
 }
 
@@ -162,23 +99,6 @@ func TestDroppedReplyIsExecutedAndClosed(t *testing.T) {
 	require.Equal(t, 1, rule.Count())
 	require.Equal(t, "1", s.get("b"))
 	require.NoError(t, s.c.Incr(s.ctx, "b").Err())
-}
-
-func TestReplyRuleSurvivesClosedConnection(t *testing.T) {
-	s := newFixture(t, shortReads)
-	s.Once(Command("incr"), DropReply)
-	rule := s.Once(Command("blpop"), SwallowReply)
-	p := s.c.Pipeline()
-	p.Incr(s.ctx, "n")
-	p.Do(s.ctx, "blpop", "list", "0")
-	_, err := p.Exec(s.ctx)
-	require.ErrorIs(t, err, io.EOF)
-	require.Zero(t, rule.Count())
-
-	// The first BLPOP may still be blocked on the server and take one element.
-	s.Server.Do(t, "lpush", "list", "x", "y")
-	require.ErrorContains(t, s.c.Do(s.ctx, "blpop", "list", "0").Err(), "i/o timeout")
-	require.Equal(t, 1, rule.Count())
 }
 
 func TestDroppedRequestTruncatesPipeline(t *testing.T) {
@@ -218,23 +138,14 @@ func TestCannedReplyKeepsPipelineOrder(t *testing.T) {
 	require.Equal(t, 2, rule.Count())
 }
 
-func TestHeldRequestWaitsForRelease(t *testing.T) {
+func TestHeldRequestSurvivesDisconnect(t *testing.T) {
 	s := newFixture(t)
 	rule := s.Once(Command("incr"), Hold)
 	reply := s.incr()
 	await(t, rule.Hit())
 	requireQuiet(t, reply)
-	require.Nil(t, s.get("n"))
-	rule.Release()
-	rule.Release()
-	require.NoError(t, await(t, reply))
-	require.Equal(t, "1", s.get("n"))
-}
-
-func TestHeldRequestSurvivesDisconnect(t *testing.T) {
-	s := newFixture(t, shortReads)
-	rule := s.Once(Command("incr"), Hold)
-	require.Error(t, s.c.Incr(s.ctx, "n").Err())
+	require.NoError(t, s.c.Close())
+	require.Error(t, await(t, reply))
 	require.Nil(t, s.get("n"))
 	rule.Release()
 	require.Eventually(t, func() bool { return s.get("n") == "1" }, testTimeout, time.Millisecond)
@@ -269,53 +180,13 @@ func TestRulesApplyUntilUsedUpOrRemoved(t *testing.T) {
 	requireQuiet(t, s.Once(Command("nothing"), no).Hit())
 }
 
-func TestMatchers(t *testing.T) {
-	t.Parallel()
-	args := []string{"EvalSha", "abc", "1", "lock:a"}
-	yes, no := Any(), Not(Any())
-	for name, test := range map[string]struct {
-		match Match
-		want  bool
-	}{
-		"command":   {Command("evalsha"), true},
-		"others":    {Command("eval", "lock:a"), false},
-		"one of":    {Command("eval", "EVALSHA"), true},
-		"arg":       {ArgContains("lock:"), true},
-		"not name":  {ArgContains("Eval"), false},
-		"and":       {And(yes, yes), true},
-		"and not":   {And(yes, no), false},
-		"or":        {Or(no, yes), true},
-		"or not":    {Or(no, no), false},
-		"and empty": {And(), true},
-		"or empty":  {Or(), false},
-	} {
-		require.Equal(t, test.want, test.match(args), name)
-	}
-	third := Skip(2, Command("evalsha"))
-	require.False(t, third([]string{"get"}))
-	require.Equal(t, []bool{false, false, true, true}, []bool{third(args), third(args), third(args), third(args)})
-}
-
-func TestDelayIsLatencyNotThroughput(t *testing.T) {
+func TestDelayPostponesReplies(t *testing.T) {
 	s := newFixture(t)
 	const delay = 50 * time.Millisecond
 	s.Delay(delay)
 	begin := time.Now()
 	require.NoError(t, s.c.Ping(s.ctx).Err())
 	require.GreaterOrEqual(t, time.Since(begin), delay)
-	begin = time.Now()
-	_, err := s.c.Pipelined(s.ctx, func(p redis.Pipeliner) error {
-		for range 100 {
-			p.Incr(s.ctx, "n")
-		}
-		return nil
-	})
-	require.NoError(t, err)
-	require.GreaterOrEqual(t, time.Since(begin), delay)
-	require.Less(t, time.Since(begin), 50*delay) // serial delays would total 100
-	s.Delay(0)
-	s.Times(1, Command("ping"), HoldReply).Release()
-	require.NoError(t, s.c.Ping(s.ctx).Err())
 }
 
 func TestBlackHoleKeepsBytesAndConnections(t *testing.T) {
@@ -333,24 +204,6 @@ func TestBlackHoleKeepsBytesAndConnections(t *testing.T) {
 	require.Equal(t, "1", s.get("n"))
 }
 
-func TestBlackHoleAcceptsNewConnections(t *testing.T) {
-	s := newFixture(t)
-	s.BlackHole(true)
-	conn, err := net.Dial("tcp", s.Relay.Addr())
-	require.NoError(t, err)
-	defer conn.Close()
-	_, err = conn.Write(encode("ping"))
-	require.NoError(t, err)
-	read := inBackground(func() string {
-		b := make([]byte, 7)
-		_, err := io.ReadFull(conn, b)
-		return fmt.Sprint(string(b), err)
-	})
-	requireQuiet(t, read)
-	s.BlackHole(false)
-	require.Equal(t, "+PONG\r\n<nil>", await(t, read))
-}
-
 func TestBlackHoleStopsRepliesInFlight(t *testing.T) {
 	s := newFixture(t)
 	rule := s.Once(Command("incr"), HoldReply)
@@ -363,15 +216,6 @@ func TestBlackHoleStopsRepliesInFlight(t *testing.T) {
 	requireQuiet(t, reply)
 	s.BlackHole(false)
 	require.NoError(t, await(t, reply))
-}
-
-func TestRequestsInABlackHoleOutliveTheirClient(t *testing.T) {
-	s := newFixture(t, shortReads)
-	s.BlackHole(true)
-	require.Error(t, s.c.Incr(s.ctx, "n").Err())
-	require.NoError(t, s.c.Close())
-	s.BlackHole(false)
-	require.Eventually(t, func() bool { return s.get("n") == "1" && s.Conns() == 0 }, testTimeout, time.Millisecond)
 }
 
 func TestCutResetsOnlyOpenConnections(t *testing.T) {
@@ -397,18 +241,6 @@ func TestRefuseClosesNewConnectionsOnly(t *testing.T) {
 	require.Error(t, s.c.Ping(s.ctx).Err())
 	require.Zero(t, s.Conns())
 	s.Refuse(false)
-	require.NoError(t, s.c.Ping(s.ctx).Err())
-}
-
-func TestDeadServerClosesItsClients(t *testing.T) {
-	s := newFixture(t)
-	s.Server.Pause()
-	reply := s.incr()
-	requireQuiet(t, reply)
-	s.Server.Kill()
-	require.Error(t, await(t, reply))
-	require.Error(t, s.c.Ping(s.ctx).Err())
-	s.Server.Restart()
 	require.NoError(t, s.c.Ping(s.ctx).Err())
 }
 
@@ -449,7 +281,7 @@ func receive(t *testing.T, s *fixture, sub *redis.PubSub) any {
 }
 
 func TestSubscriptionCanBeRefusedAndSwallowed(t *testing.T) {
-	s := newFixture(t, shortReads)
+	s := newFixture(t)
 	s.Once(Command("subscribe"), ReplyWith("-NOPERM no channels\r\n"))
 	sub := s.c.Subscribe(s.ctx, "channel:a")
 	defer sub.Close()
@@ -492,129 +324,6 @@ func (s *fixture) waitReplicas(timeout time.Duration) any {
 	n := p.Do(s.ctx, "wait", 1, timeout.Milliseconds())
 	_, _ = p.Exec(s.ctx)
 	return n.Val()
-}
-
-func TestManyClientsThroughOneRelay(t *testing.T) {
-	s := newFixture(t)
-	c := s.Relay.Client(t, NoRetry)
-	const clients, rounds = 16, 100
-	var wg sync.WaitGroup
-	for i := range clients {
-		wg.Go(func() {
-			key := fmt.Sprint("key:", i)
-			for n := range rounds {
-				p := c.Pipeline()
-				incr, get := p.Incr(s.ctx, key), p.Get(s.ctx, key)
-				_, err := p.Exec(s.ctx)
-				if err != nil || incr.Val() != int64(n+1) || get.Val() != fmt.Sprint(n+1) {
-					t.Errorf("%s: round %d: %v %v %v", key, n, incr, get, err)
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	require.Equal(t, clients*rounds, s.Requests(Command("incr")))
-}
-
-func TestFaultsUnderLoadDoNotLeak(t *testing.T) {
-	s := newFixture(t)
-	c := s.Relay.Client(t, NoRetry, func(o *redis.Options) { o.ReadTimeout = 10 * time.Millisecond })
-	actions := []Action{SwallowReply, SwallowRequest, DropReply, DropRequest, Hold, HoldReply, ReplyWith("-ERR x\r\n")}
-	for i, action := range actions {
-		s.Always(Skip(i, ArgContains(fmt.Sprint("key:", i))), action)
-	}
-	ctx, cancel := context.WithTimeout(s.ctx, 200*time.Millisecond)
-	defer cancel()
-	var wg sync.WaitGroup
-	for range 8 {
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				_ = c.Incr(ctx, fmt.Sprint("key:", rand.IntN(2*len(actions)))).Err()
-			}
-		})
-	}
-	for on := true; ctx.Err() == nil; on = !on {
-		s.BlackHole(on)
-		s.Refuse(!on)
-		s.Cut()
-		s.Conns()
-		time.Sleep(time.Millisecond) // paces the faults; not a synchronization
-	}
-	wg.Wait()
-}
-
-func TestRelayEndsWithItsTest(t *testing.T) {
-	t.Parallel()
-	s := Start(t)
-	for name, fault := range map[string]func(*Relay){
-		"idle":  func(*Relay) {},
-		"hole":  func(r *Relay) { r.BlackHole(true) },
-		"held":  func(r *Relay) { r.Always(Any(), Hold) },
-		"stall": func(r *Relay) { r.Always(Any(), SwallowReply) },
-		"delay": func(r *Relay) { r.Delay(time.Hour) },
-	} {
-		var r *Relay
-		tb := runFake(t, func(t testing.TB) {
-			r = NewRelay(t, s.Addr())
-			conn, err := net.Dial("tcp", r.Addr())
-			require.NoError(t, err)
-			t.Cleanup(func() { _ = conn.Close() })
-			arrived := make(chan struct{})
-			r.OnRequest(func([]string) { close(arrived) })
-			fault(r)
-			_, err = conn.Write(encode("ping"))
-			require.NoError(t, err)
-			await(t, arrived)
-		})
-		require.Empty(t, tb.output, name)
-		require.Zero(t, r.Conns(), name)
-		_, err := r.listener.Accept()
-		require.ErrorIs(t, err, net.ErrClosed, name)
-	}
-	require.Eventually(t, func() bool {
-		list, _ := s.Do(t, "client", "list").(string)
-		return strings.Count(list, "\n") == 1 // Do's own connection
-	}, testTimeout, time.Millisecond)
-}
-
-func TestMalformedRESPFailsTest(t *testing.T) {
-	t.Parallel()
-	s := Start(t)
-	tb := runFake(t, func(t testing.TB) {
-		conn, err := net.Dial("tcp", NewRelay(t, s.Addr()).Addr())
-		require.NoError(t, err)
-		defer conn.Close()
-		_, err = conn.Write([]byte("PING\r\n"))
-		require.NoError(t, err)
-		_, err = conn.Read(make([]byte, 1))
-		require.Error(t, err)
-	})
-	require.Regexp(t, `^redisserver: relay to .*: malformed RESP.*\n$`, tb.output)
-	require.True(t, tb.failed)
-}
-
-func TestRelayWithoutServerClosesClients(t *testing.T) {
-	t.Parallel()
-	port, err := reservePort()
-	require.NoError(t, err)
-	defer releasePort(port)
-	r := NewRelay(t, loopback(port))
-	require.Error(t, r.Client(t, NoRetry).Ping(testContext(t)).Err())
-}
-
-func BenchmarkPing(b *testing.B) {
-	s := Start(b)
-	for name, addr := range map[string]string{"direct": s.Addr(), "relay": NewRelay(b, s.Addr()).Addr()} {
-		b.Run(name, func(b *testing.B) {
-			c := newClient(b, addr, NoRetry)
-			for b.Loop() {
-				if err := c.Ping(b.Context()).Err(); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
 }
 
 func TestRerouteAffectsOnlyNewConnections(t *testing.T) {

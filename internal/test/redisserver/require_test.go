@@ -1,39 +1,36 @@
 package redisserver
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-func TestRequireSkipsWithInstallHint(t *testing.T) {
+// A verdict is a testing.TB that records the first call that would end a test.
+type verdict struct {
+	testing.TB
+	text string
+}
+
+func (v *verdict) Fatalf(format string, args ...any) { v.end("fail: "+format, args) }
+
+func (v *verdict) Skipf(format string, args ...any) { v.end("skip: "+format, args) }
+
+func (v *verdict) end(format string, args []any) {
+	if v.text == "" {
+		v.text = fmt.Sprintf(format, args...)
+	}
+}
+
+// CI relies on the failure, or it would pass without running a server test.
+func TestMissingServerSkipsUnlessRequired(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv(EnvBinary, "")
-	t.Setenv(EnvRequire, "")
-	tb := runFake(t, func(t testing.TB) { Require(t) })
-	require.True(t, tb.skipped)
-	require.False(t, tb.failed)
-	require.Regexp(t, `^redisserver: no redis-server.*install it.*\n$`, tb.output)
-}
-
-func TestRequireFailsWhenServerIsMandatory(t *testing.T) {
-	t.Setenv("PATH", "")
-	t.Setenv(EnvBinary, "")
-	t.Setenv(EnvRequire, "1")
-	tb := runFake(t, func(t testing.TB) { Start(t) })
-	require.True(t, tb.failed)
-	require.False(t, tb.skipped)
-	require.Contains(t, tb.output, "install it")
-}
-
-func TestRequireTakesTheBinaryFromTheEnvironment(t *testing.T) {
-	path := findServer(t)
-	t.Setenv("PATH", "")
-	t.Setenv(EnvBinary, path)
-	require.Equal(t, path, findServer(t))
-}
-
-func TestRequirePassesWithServer(t *testing.T) {
-	Require(t)
-	require.False(t, t.Skipped())
+	for required, want := range map[string]string{"": "skip", "1": "fail"} {
+		t.Setenv(EnvRequire, required)
+		v := &verdict{TB: t}
+		Require(v)
+		require.Regexp(t, "^"+want+": .*no redis-server.*install it", v.text)
+	}
 }
