@@ -8,17 +8,17 @@ help: ## list the targets
 fmt: ## format all Go files
 	gofmt -s -w .
 
-lint: ## run gofmt, go vet, staticcheck and errorlint on every module
-	bash .ci/run format vet lint
+lint: ## run gofmt, shellcheck, go vet, staticcheck and errorlint
+	bash .ci/run format build lint
 
 test: ## test the library; server tests are skipped without redis-server
-	go test -p 1 ./...
+	go test ./...
 
-race: ## test the library with the race detector, except for the model checker
-	go test -p 1 -race -skip '^TestModel' ./...
+race: ## test the library with the race detector
+	go test -race ./...
 
 cover: ## write the library's coverage to cover.out; TESTS selects the suites
-	go test -p 1 -coverprofile=cover.out \
+	go test -coverprofile=cover.out \
 		-coverpkg="$$(go list ./... | grep -vE "/internal/(test/|memnet)" | paste -sd, -)" $(or $(TESTS),./...)
 	@go tool cover -func=cover.out | tail -n 1
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Helpers shared by the scripts in this directory. Source this file from the
-# repository root. The caller removes $tmp on exit.
+# repository root.
 
 # shellcheck source=.ci/versions
 . .ci/versions
@@ -14,6 +14,7 @@ readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/redislock-ci
 # The name is short because a Unix socket path is limited to 107 bytes.
 tmp=$(mktemp -d -t rl.XXXXXX)
 readonly tmp
+trap 'rm -rf "$tmp"' EXIT
 
 # Results must not depend on a developer's flags or workspace. -modcacherw lets
 # rm delete the temporary module caches. Debug information would only slow down
@@ -35,13 +36,7 @@ warn() {
 
 # retry COMMAND... tries a download up to three times.
 retry() {
-	local attempt
-	for attempt in 1 2; do
-		"$@" && return
-		printf 'attempt %d failed: %s\n' "$attempt" "$*" >&2
-		sleep 3
-	done
-	"$@"
+	"$@" || { sleep 3 && "$@"; } || { sleep 10 && "$@"; }
 }
 
 # capture COMMAND... runs the command in a subshell and sets $status. Writing
@@ -56,39 +51,36 @@ capture() {
 	set -e
 }
 
-# for_each LIST COMMAND... runs the command once for each word of LIST, with the
-# word as its last argument. It continues after a failure and fails at the end.
+# for_each LIST FUNCTION calls the function with each word of LIST. It continues
+# after a failure and fails at the end.
 for_each() {
 	local item status failed=()
 	[ -n "$1" ] || fail "nothing to run $2 on"
 	for item in $1; do
 		printf -- '--- %s\n' "$item"
-		capture "${@:2}" "$item"
+		capture "$2" "$item"
 		[ "$status" -eq 0 ] || failed+=("$item")
 	done
 	[ "${#failed[@]}" -eq 0 ] || fail "${failed[*]}"
 }
 
-# in_modules LIST FUNCTION calls the function in each module directory of LIST,
+# in_modules LIST COMMAND... runs the command in each module directory of LIST,
 # with $module set to that directory.
 in_modules() {
-	for_each "$1" in_module "$2"
+	local module_command=("${@:2}")
+	for_each "$1" in_module
 }
 
 in_module() {
-	local module=$2
+	local module=$1
 	cd "$root/$module" || return
 	[ "$module" = . ] || [ ! -f go.work ] || export GOWORK=$PWD/go.work
-	"$1"
+	"${module_command[@]}"
 }
 
-# modules lists the modules under the current directory, the root first.
+# modules lists the module directories: ".", and then the nested ones as "./DIR".
 modules() {
 	find . -name go.mod -not -path '*/.*/*' -not -path '*/testdata/*' -printf '%h\n' | sort
-}
-
-nested_modules() {
-	modules | grep -vxF .
 }
 
 # published_modules lists the modules that users import or install.
@@ -120,10 +112,4 @@ use_local_origin() {
 	use_empty_module_cache from-git
 	export GONOPROXY=${LIBRARY%/*} GIT_ALLOW_PROTOCOL=file GIT_CONFIG_COUNT=2 \
 		GIT_CONFIG_KEY_1=url.file://$tmp/origin.git.insteadOf GIT_CONFIG_VALUE_1=https://$LIBRARY
-}
-
-# copy_tree DIR copies the working tree, without its history, to a new directory.
-copy_tree() {
-	mkdir "$1"
-	tar -C "$root" --exclude=./.git -c . | tar -C "$1" --no-same-owner -x
 }

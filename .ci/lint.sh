@@ -1,17 +1,14 @@
 # shellcheck shell=bash
-# Static checks.
+# Static checks. They cover every module, with its tests.
 
-check_format() {
+step_format() {
 	local files
 	files=$(gofmt -s -l .)
 	[ -z "$files" ] || fail "run make fmt: $files"
-}
-
-check_scripts() {
 	shellcheck --external-sources --check-sourced .ci/run .ci/modules .ci/mutation
 }
 
-check_modules() {
+step_tidy() {
 	bash .ci/modules check
 	in_modules "$(modules)" check_module
 }
@@ -23,32 +20,13 @@ check_module() {
 		fail "$module is missing from .github/dependabot.yml"
 }
 
-build() {
-	in_modules "$(modules)" build_module
+step_build() {
+	in_modules "$(modules)" go build -o /dev/null ./...
+	in_modules "$(modules)" go vet ./...
 }
 
-build_module() {
-	go build -o /dev/null ./...
-}
-
-vet() {
-	in_modules "$(modules)" vet_module
-}
-
-vet_module() {
-	go vet ./...
-}
-
-lint() {
-	local staticcheck errorlint
-	staticcheck=$(tool "$STATICCHECK")
-	errorlint=$(tool "$ERRORLINT")
-	in_modules "$(modules)" lint_module
-}
-
-lint_module() {
-	local status=0
-	"$staticcheck" ./... || status=1
-	"$errorlint" ./... || status=1
-	return "$status"
+# step_lint runs errorlint through go vet, which caches its results.
+step_lint() {
+	in_modules "$(modules)" "$(tool "$STATICCHECK")" ./...
+	in_modules "$(modules)" go vet -vettool="$(tool "$ERRORLINT")" ./...
 }

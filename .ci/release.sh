@@ -9,50 +9,57 @@ public_packages() {
 	go list -f '{{if ne .Name "main"}}{{.ImportPath}}{{end}}' ./... | sed -E '\#/internal(/|$)#d'
 }
 
-is_command() {
-	[[ $module = ./cmd/* ]]
-}
-
-cross_compile() {
+step_cross() {
 	for_each "$PLATFORMS" compile_for
 }
 
+# compile_for OS/ARCH disables optimization to save time, since nothing runs the
+# result.
 compile_for() {
 	export GOOS=${1%/*} GOARCH=${1#*/} CGO_ENABLED=0
 	in_modules "$(published_modules)" compile_module
 }
 
-# compile_module disables optimization to save time, since nothing runs the
-# result. A command has no public packages, so go build defaults to its main.
+# A command has no public packages, so go build defaults to its main.
 compile_module() {
 	public_packages | xargs go build -o /dev/null -gcflags='all=-N -l -dwarf=false' -ldflags=-w
 }
 
-# check_api walks the packages of the release, so it notices a removed one too.
+step_pins() {
+	in_modules "$(published_modules | grep /)" check_pin
+}
+
+# check_pin warns if users of the module would get an outdated library. That is
+# not a failure, because no commit can both change the library and pin itself.
+check_pin() {
+	local version
+	version=$(go list -m -f '{{.Version}}' "$LIBRARY")
+	cd "$root"
+	GOWORK=off go list -deps -f '{{if and .Module .Module.Main}}
+		{{range .GoFiles}}{{$.Dir}}/{{.}} {{end}}{{range .EmbedFiles}}{{$.Dir}}/{{.}} {{end}}{{end}}' . |
+		xargs git diff --quiet "${version##*-}" HEAD -- go.mod ||
+		warn "the library has changed since $module pinned it: run make pin"
+}
+
+step_apidiff() {
+	mkdir "$tmp/release"
+	git archive "$LAST_RELEASE" | tar -x -C "$tmp/release"
+	in_modules "$(cd "$tmp/release" && published_modules | grep -v '^./cmd/')" check_api
+}
+
 check_api() {
-	local apidiff release=$tmp/release
+	local apidiff changes path=$LIBRARY${module#.}
 	apidiff=$(tool "$APIDIFF")
-	mkdir "$release"
-	git archive "$LAST_RELEASE" | tar -x -C "$release"
-	in_modules "$(cd "$release" && published_modules)" check_module_api
-}
-
-check_module_api() {
-	is_command || for_each "$(cd "$release/$module" && public_packages)" check_package_api
-}
-
-check_package_api() {
-	local changes
-	env -C "$release/$module" "$apidiff" -w "$tmp/api" "$1"
+	env -C "$tmp/release/$module" "$apidiff" -m -w "$tmp/api" "$path"
 	# apidiff exits with status 0 even when it finds incompatible changes.
-	changes=$("$apidiff" -incompatible "$tmp/api" "$1")
-	[ -z "$changes" ] || fail "incompatible changes in $1:"$'\n'"$changes"
+	changes=$("$apidiff" -m -incompatible "$tmp/api" "$path" 2> >(grep -v '^Ignoring internal' >&2))
+	[ -z "$changes" ] || fail "incompatible changes:"$'\n'"$changes"
 }
 
-# check_installable installs each module at HEAD outside the checkout: first from
+# step_installable installs each module at HEAD outside the checkout: first from
 # a Git URL, then from the zips that this produced, as a proxy would serve them.
 # It does not see uncommitted changes.
-check_installable() {
+step_installable() {
 	local -A versions
 	local module
 
@@ -71,26 +78,10 @@ check_installable() {
 	in_modules "$(published_modules)" install_module
 }
 
-check_pins() {
-	in_modules "$(published_modules | grep -vxF .)" check_pin
-}
-
-# check_pin warns if users of the module would get an outdated library. That is
-# not a failure, because no commit can both change the library and pin itself.
-check_pin() {
-	local version
-	version=$(go list -m -f '{{.Version}}' "$LIBRARY")
-	cd "$root"
-	GOWORK=off go list -deps -f '{{if and .Module .Module.Main}}
-		{{range .GoFiles}}{{$.Dir}}/{{.}} {{end}}{{range .EmbedFiles}}{{$.Dir}}/{{.}} {{end}}{{end}}' . |
-		xargs git diff --quiet "${version##*-}" HEAD -- go.mod ||
-		warn "the library has changed since $module pinned it: run make pin"
-}
-
 install_module() {
 	local path=$LIBRARY${module#.} version=${versions[$module]:-main} packages
 	export GOWORK=off
-	if is_command; then
+	if [[ $module = ./cmd/* ]]; then
 		cd "$(mktemp -d)"
 		GOBIN=$PWD go install "$path@$version"
 		"./${path##*/}" version
@@ -100,10 +91,8 @@ install_module() {
 	cd "$(mktemp -d)"
 	# The quick start takes real locks, so it needs the embedded scripts.
 	cp "$root/examples/quickstart/main.go" .
-	{
-		printf 'package main\n'
-		xargs printf 'import _ "%s"\n' <<<"$packages"
-	} >imports.go
+	echo 'package main' >imports.go
+	xargs printf 'import _ "%s"\n' <<<"$packages" >>imports.go
 	go mod init consumer
 	go get "$path@$version"
 	go run -mod=mod .

@@ -1,44 +1,22 @@
 # shellcheck shell=bash
 # Scans for known vulnerabilities.
 
-check_vulnerabilities() {
-	local govulncheck published database=()
+step_vulnerabilities() {
+	local govulncheck database=()
 	govulncheck=$(tool "$GOVULNCHECK")
-	published=$(published_modules)
-	write_canary
-	choose_database
 
-	# A scanner that cannot read its database also reports nothing.
-	scan -C "$tmp/canary"
-	grep -qx GO-2025-3540 <<<"$(reachable '!=')" || fail 'govulncheck missed GO-2025-3540 in the canary'
-
-	in_modules "$(modules)" scan_module
-}
-
-# write_canary writes a program that calls a vulnerable version of go-redis.
-write_canary() {
+	# A scanner that cannot read its database also reports nothing. So it must
+	# first catch a canary that calls a vulnerable version of go-redis.
 	mkdir "$tmp/canary"
-	cat >"$tmp/canary/go.mod" <<-END
-		module canary
+	cd "$tmp/canary" || return
+	printf 'module canary\ngo 1.25\nrequire %s v9.7.2\n' "$GO_REDIS" >go.mod
+	printf 'package main\nimport "%s"\nfunc main() { redis.NewClient(nil).Ping(nil) }\n' "$GO_REDIS" >main.go
+	retry go mod tidy
+	choose_database
+	scan
+	grep -qw GO-2025-3540 <<<"$(reachable '!=')" || fail 'govulncheck missed GO-2025-3540 in the canary'
 
-		go 1.25
-
-		require $GO_REDIS v9.7.2
-	END
-	cat >"$tmp/canary/main.go" <<-END
-		package main
-
-		import (
-			"context"
-
-			"$GO_REDIS"
-		)
-
-		func main() {
-			_ = redis.NewClient(&redis.Options{}).Ping(context.Background())
-		}
-	END
-	retry go -C "$tmp/canary" mod tidy
+	in_modules "$(cd "$root" && modules)" scan_module
 }
 
 # choose_database falls back from the online database to the module that it is
@@ -46,10 +24,7 @@ write_canary() {
 # directory of reports. The canary guards this undocumented behaviour.
 choose_database() {
 	local download
-	if timeout 20 "$govulncheck" -C "$tmp/canary" -scan module -format json >/dev/null 2>&1; then
-		printf 'database: online\n'
-		return
-	fi
+	timeout 20 "$govulncheck" -scan module -format json &>/dev/null && return
 	download=$(retry go -C "$tmp" mod download -json golang.org/x/vulndb@latest) ||
 		fail 'cannot reach the vulnerability database or golang.org/x/vulndb'
 	database=(-db "file://$(jq -rs 'last.Dir' <<<"$download")/data/osv")
@@ -63,20 +38,20 @@ scan() {
 # reachable OPERATOR lists the last scan's vulnerabilities that the code can
 # call, either inside (==) or outside (!=) the standard library.
 reachable() {
-	jq -r ".finding | select(.trace[0].function and .trace[0].module $1 \"stdlib\") | .osv" "$tmp/scan.json" | sort -u
+	jq -r ".finding | select(.trace[0].function and .trace[0].module $1 \"stdlib\") | .osv" "$tmp/scan.json" | sort -u | xargs
 }
 
 # scan_module follows calls only in published modules, because that is slow.
 # Findings in other modules are listed without failing the step.
 scan_module() {
 	local level=package found
-	if grep -qxF "$module" <<<"$published"; then level=symbol; fi
+	if grep -qxF "$module" <<<"$(cd "$root" && published_modules)"; then level=symbol; fi
 	scan -scan "$level"
 	"$govulncheck" -mode convert <"$tmp/scan.json" || [ $? -eq 3 ] # 3 means findings
 
 	# No change to this repository can fix the installed standard library.
-	found=$(reachable '==' | xargs)
+	found=$(reachable '==')
 	[ -z "$found" ] || warn "$module reaches vulnerabilities in $(go env GOVERSION): $found"
-	found=$(reachable '!=' | xargs)
+	found=$(reachable '!=')
 	[ -z "$found" ] || fail "reachable vulnerabilities: $found"
 }

@@ -1,3 +1,8 @@
+// The model checker shares no memory between goroutines, and the race detector
+// would make it five times slower.
+
+//go:build !race
+
 package waitq
 
 import (
@@ -1562,7 +1567,7 @@ type modelCase struct {
 
 func TestModel(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes some seconds, half a minute under the race detector")
+		t.Skip("takes some seconds")
 	}
 	cases := modelCases
 	if os.Getenv("REDISLOCK_MODEL") == "deep" {
