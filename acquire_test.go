@@ -143,7 +143,7 @@ func TestCleanupWithdrawsEverySentTicket(t *testing.T) {
 		claim.Undo(t.Context(), cleanup.CallerLeft)
 		time.Sleep(time.Second)
 		arrive()
-		time.Sleep(cleanup.Window)
+		time.Sleep(cleanup.RepeatPeriod)
 		require.False(t, r.Exists("{lock:a}:queue"))
 	})
 }

@@ -112,7 +112,7 @@ func (l *Lock) follow() {
 	switch unconfirmed := l.state == stateUnconfirmed; {
 	case unconfirmed && l.settle == nil:
 		// By then the lease has ended, whether or not the release ran.
-		l.settle = time.AfterFunc(l.lk.handles.LongestTTL(token)+cleanup.Window, func() { l.apply(onSettle, nil) })
+		l.settle = time.AfterFunc(l.lk.handles.LongestTTL(token)+cleanup.RepeatPeriod, func() { l.apply(onSettle, nil) })
 	case !unconfirmed && l.settle != nil:
 		l.settle.Stop()
 		l.settle = nil

@@ -190,7 +190,7 @@ func (c *singleClaim) cleanUp(why cleanup.Reason) {
 	state := c.Take()
 	c.rememberTicket()
 	for _, inbox := range c.earlier {
-		c.addTask(why, inbox, cleanup.State{MayExist: true, Lost: state.Lost, Calls: slices.Clone(state.Calls)})
+		c.addTask(why, inbox, cleanup.State{MayExist: true, Unanswered: state.Unanswered, Calls: slices.Clone(state.Calls)})
 	}
 	c.earlier = nil
 	if !state.Clean() {

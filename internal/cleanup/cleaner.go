@@ -19,7 +19,7 @@ import (
 // goroutines or timers.
 type Cleaner struct {
 	// Pending counts a task until Redis has answered a release that was sent
-	// after the task's Calls ended. Repeats for a Lost request do not count.
+	// after the task's Calls ended. Repeats for an Unanswered request do not count.
 	Pending Pending
 
 	conn  transport.Conn
@@ -111,7 +111,7 @@ func (c *Cleaner) run() {
 		t.report(c.hooks.Started, a.first)
 		a.call = c.conn.Start(t.live, t.request(c.cfg))
 		c.mu.Lock()
-		t.latest = a.call
+		t.lastAttempt = a.call
 		c.mu.Unlock()
 		a.call.WhenDone(func() { c.conclude(a) })
 	}
@@ -135,12 +135,12 @@ func (c *Cleaner) takeDue(now time.Time) (attempts []attempt) {
 		if t.Update(); len(t.Calls) < calls {
 			t.restart(c.cfg, now)
 		}
-		if t.Clean() || t.latest != nil && t.expired(now) {
+		if t.Clean() || t.lastAttempt != nil && t.expired(now) {
 			c.retire(t)
 			continue
 		}
 		c.due.Schedule(&t.next, now.Add(AttemptTimeout))
-		if t.latest == nil || !t.latest.Queued() {
+		if t.lastAttempt == nil || !t.lastAttempt.Queued() {
 			t.attempts++
 			attempts = append(attempts, attempt{task: t, first: t.attempts == 1, inFlight: len(t.Calls)})
 		}
@@ -183,9 +183,9 @@ func (c *Cleaner) advance(a attempt, cleared bool, err error) {
 	if err == nil || transport.MaybeExecuted(err) {
 		t.OnWrite() // a mock of the client writes nothing
 	}
-	superseded := t.latest != a.call
+	superseded := t.lastAttempt != a.call
 	if !superseded {
-		t.latest = nil
+		t.lastAttempt = nil
 	}
 	switch {
 	case t.Clean(), isPermanent(err):
@@ -199,7 +199,7 @@ func (c *Cleaner) advance(a attempt, cleared bool, err error) {
 		c.retire(t)
 	default:
 		pause := min(t.pause, t.giveUp.Sub(now))
-		if t.pause = min(2*t.pause, Window); !cleared { // Redis may recover at any time
+		if t.pause = min(2*t.pause, RepeatPeriod); !cleared { // Redis may recover at any time
 			pause = min(pause, AttemptTimeout)
 		}
 		c.schedule(t, now.Add(pause))

@@ -106,7 +106,7 @@ func TestStaleReplyDoesNotPostponeDueRelease(t *testing.T) {
 }
 
 func TestRequestEarnsReleaseAfterItEnds(t *testing.T) {
-	for _, after := range []time.Duration{time.Millisecond, Window, 10 * Window} {
+	for _, after := range []time.Duration{time.Millisecond, RepeatPeriod, 10 * RepeatPeriod} {
 		t.Run(after.String(), func(t *testing.T) {
 			fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
 				c := newTestCleaner(r)
@@ -129,12 +129,12 @@ func TestUnansweredRequestIsWatchedForWindow(t *testing.T) {
 		task := orphan(t, "a")
 		end := inFlight(t, r, task)
 		c.Add(task)
-		time.Sleep(Window / 2)
+		time.Sleep(RepeatPeriod / 2)
 		end(io.EOF)
 		synctest.Wait()
 		require.Empty(t, r.LockKeys())
 		require.NoError(t, c.Pending.Drain(t.Context()))
-		time.Sleep(Window - time.Millisecond)
+		time.Sleep(RepeatPeriod - time.Millisecond)
 		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
 		time.Sleep(2 * time.Millisecond)
 		require.Empty(t, r.LockKeys())
@@ -177,7 +177,7 @@ func TestTaskExpiresDuringEndlessOutage(t *testing.T) {
 		c.Add(task)
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, c.Len())
-		time.Sleep(Window + 5*time.Second)
+		time.Sleep(RepeatPeriod + 5*time.Second)
 		c.requireIdle(t)
 	})
 }
@@ -188,13 +188,13 @@ func TestAttemptsStaySpacedAfterLongOutage(t *testing.T) {
 		r.SetRTT(10 * time.Millisecond)
 		r.Net.Down()
 		task := orphan(t, "a")
-		task.Lost = true
+		task.Unanswered = true
 		c.Add(task)
 		time.Sleep(5 * time.Minute) // enough doublings to overflow a Duration
 		r.Net.Up()
-		time.Sleep(Window / 2)
+		time.Sleep(RepeatPeriod / 2)
 		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))
-		time.Sleep(Window)
+		time.Sleep(RepeatPeriod)
 		require.Empty(t, r.LockKeys())
 		require.Less(t, r.Requests("release"), 20)
 		c.requireIdle(t)

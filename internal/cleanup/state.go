@@ -9,10 +9,10 @@ import (
 
 // State records what a token may have on one server, now or in the future.
 type State struct {
-	MayExist bool              // a lock or ticket may exist
-	Lost     bool              // a request got no reply and may still run at any time
-	Calls    []*transport.Call // requests that had not ended at the last Update
-	Latest   int64             // server time of the latest known grant, in µs
+	MayExist   bool              // a lock or ticket may exist
+	Unanswered bool              // a request got no reply and may still run at any time
+	Calls      []*transport.Call // requests that had not ended at the last Update
+	LastGrant  int64             // server time of the latest known grant, in µs
 }
 
 // Track adds a request that can create a lock or ticket.
@@ -22,16 +22,16 @@ func (s *State) Track(c *transport.Call) {
 }
 
 // Update folds the requests that have ended into s. A release that is sent after
-// it removes whatever they have left, unless they are Lost.
+// it removes whatever they have left, unless they are Unanswered.
 func (s *State) Update() {
 	s.Calls = slices.DeleteFunc(s.Calls, func(c *transport.Call) bool {
 		if c.InFlight() {
 			return false
 		}
 		if !c.HasReply() {
-			s.Lost = true
+			s.Unanswered = true
 		} else if left, r := protocol.LeftBy(c); left {
-			s.MayExist, s.Latest = true, max(s.Latest, r.Server)
+			s.MayExist, s.LastGrant = true, max(s.LastGrant, r.Server)
 		}
 		return true
 	})
@@ -41,12 +41,12 @@ func (s *State) Update() {
 func (s *State) Take() State {
 	s.Update()
 	taken := *s
-	*s = State{Latest: s.Latest}
+	*s = State{LastGrant: s.LastGrant}
 	return taken
 }
 
 // Settled reports whether no request can still take effect.
-func (s *State) Settled() bool { return len(s.Calls) == 0 && !s.Lost }
+func (s *State) Settled() bool { return len(s.Calls) == 0 && !s.Unanswered }
 
 // Clean reports whether s is settled and needs no cleanup.
 func (s *State) Clean() bool { return s.Settled() && !s.MayExist }

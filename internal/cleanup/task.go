@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// Window is how long a task repeats its release once it has been sent. It
+	// RepeatPeriod is how long a task repeats its release once it has been sent. It
 	// exceeds every default timeout of go-redis.
-	Window = 15 * time.Second
+	RepeatPeriod = 15 * time.Second
 	// AttemptTimeout is how long an attempt may take before it is repeated.
 	AttemptTimeout = time.Second
 	// minPause is the first pause between attempts. Later pauses double.
@@ -48,17 +48,17 @@ type Task struct {
 	Due    time.Time        // of the first attempt, unless Calls end sooner; zero means now
 	State
 
-	next     deadline.Entry[*Task]
-	live     context.Context // of the attempts; drops those still queued when the task ends
-	cancel   context.CancelFunc
-	attempts int
-	latest   *transport.Call // the last attempt, until it ends
-	pause    time.Duration   // before the next attempt
-	giveUp   time.Time
-	written  atomic.Bool // an attempt was sent since restart
-	inWindow bool        // giveUp is the end of the Window
-	pending  bool        // Drain waits for the task
-	done     bool
+	next        deadline.Entry[*Task]
+	live        context.Context // of the attempts; drops those still queued when the task ends
+	cancel      context.CancelFunc
+	attempts    int
+	lastAttempt *transport.Call // the last attempt, until it ends
+	pause       time.Duration   // before the next attempt
+	giveUp      time.Time
+	written     atomic.Bool // an attempt was sent since restart
+	repeating   bool        // giveUp is the end of the RepeatPeriod
+	pending     bool        // Drain waits for the task
+	done        bool
 }
 
 // OnWrite implements [transport.WriteHook].
@@ -71,15 +71,15 @@ func (t *Task) restart(cfg *protocol.Config, now time.Time) {
 	if t.Ticket != nil {
 		lifetime = max(lifetime, cfg.QueueLifetime)
 	}
-	t.pause, t.giveUp, t.inWindow = minPause, now.Add(lifetime+Window), false
+	t.pause, t.giveUp, t.repeating = minPause, now.Add(lifetime+RepeatPeriod), false
 	t.written.Store(false)
 }
 
-// expired opens the Window if an attempt has been sent, and reports whether the
+// expired starts the RepeatPeriod if an attempt has been sent, and reports whether the
 // series is over.
 func (t *Task) expired(now time.Time) bool {
-	if !t.inWindow && t.written.Load() {
-		t.giveUp, t.inWindow = now.Add(Window), true
+	if !t.repeating && t.written.Load() {
+		t.giveUp, t.repeating = now.Add(RepeatPeriod), true
 	}
 	return !now.Before(t.giveUp)
 }

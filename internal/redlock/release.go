@@ -138,7 +138,7 @@ type testimony struct {
 // testimonyOf reads the calls to node i, which must have finished.
 func (c *claim) testimonyOf(i int, attempts [][]*transport.Call) (t testimony) {
 	c.mu.Lock()
-	fence := max(c.fence, c.states[i].Latest) // a late vote mints a later fence
+	fence := max(c.fence, c.states[i].LastGrant) // a late vote mints a later fence
 	c.mu.Unlock()
 	first := attempts[0][i]
 	t.mayHaveFreed = first.Err != nil // then cleanup has started
@@ -202,7 +202,7 @@ func (op *operation) sweep(r *round) {
 // from its own grant if that is known. c.mu must be held.
 func (c *claim) minHoldOn(n *node) protocol.MinHold {
 	kept := c.kept
-	kept.Granted = cmp.Or(c.states[n.index].Latest, kept.Granted)
+	kept.Granted = cmp.Or(c.states[n.index].LastGrant, kept.Granted)
 	return kept
 }
 

@@ -37,7 +37,7 @@ var limits = map[string][]string{
 	"Default node timeout":                {"internal/redlock/nodeTimeoutsPerTTL", "internal/redlock/minNodeTimeout", "internal/redlock/maxNodeTimeout"},
 	"`WithLock` release timeout":          {"finishGrace", "finishLimit"},
 	"Wait for a withdrawal":               {"withdrawGrace"},
-	"Rechecks after a lost request":       {"internal/cleanup/Window"},
+	"Rechecks after a lost request":       {"internal/cleanup/RepeatPeriod"},
 	"Window of a set":                     {"internal/window/Size", "internal/window/QuorumSize"},
 }
 
