@@ -127,7 +127,7 @@ func (lk *Locker) newAcquisition(ctx context.Context, op, name string, ttl time.
 	keys.Shared = opts.shared
 	a := &acquisition{lk: lk, resumes: op == opResume, opts: opts, observed: lk.opts.observer.observe(ctx, name, keys.Lock)}
 	a.claim = lk.backend.Claim(protocol.Spec{Keys: keys, TTL: min(ttl, protocol.MaxLease), Metadata: opts.metadata, Limit: opts.limit})
-	a.Spec = a.claim.About()
+	a.Spec = a.claim.LockSpec()
 	if a.observed != nil {
 		a.observed.base.Shared, a.observed.base.Purpose = opts.shared, opts.purpose
 	}

@@ -127,7 +127,7 @@ func TestCleanupWithdrawsEverySentTicket(t *testing.T) {
 		keys, err := lk.keysFor("a")
 		require.NoError(t, err)
 		claim := lk.backend.Claim(protocol.Spec{Keys: keys, TTL: time.Minute})
-		spec := claim.About()
+		spec := claim.LockSpec()
 		spec.Token = protocol.NewToken("token")
 		send := func(inbox, stale string) error {
 			try := backend.AcquireAttempt{Registration: protocol.Registration{Ticket: spec.TicketFor(inbox).Text("lock:", &keys, spec.Token), Inbox: inbox}}

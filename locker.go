@@ -216,10 +216,10 @@ func addrOf(client Client) (addr string) {
 
 // newEngine returns the transport for client. Requests go through client itself,
 // so that a wrapper sees them.
-func newEngine(d transport.Deployment, client Client, o *options) transport.Engine {
+func newEngine(d transport.ClientInfo, client Client, o *options) transport.Engine {
 	return transport.NewEngine(client, transport.Config{
 		Cluster: d.Cluster, Single: d.Single,
-		Replicas: o.replicas, Timeout: o.replicaTimeout,
+		Replicas: o.replicas, ReplicaTimeout: o.replicaTimeout,
 		Log: o.log,
 	})
 }

@@ -37,8 +37,8 @@ func (lk *hookedLocker) each(token string, f func(l *Lock)) {
 // Lose implements [testhook.Locker].
 func (lk *hookedLocker) Lose(token string) { lk.each(token, func(l *Lock) { l.lose(errGone) }) }
 
-// Abandon implements [testhook.Locker].
-func (lk *hookedLocker) Abandon(token string) { lk.each(token, func(l *Lock) { l.Detach() }) }
+// Detach implements [testhook.Locker].
+func (lk *hookedLocker) Detach(token string) { lk.each(token, func(l *Lock) { l.Detach() }) }
 
 // Tokens implements [testhook.Locker].
 func (lk *hookedLocker) Tokens() (tokens []string) {

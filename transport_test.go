@@ -110,7 +110,7 @@ func TestStuckRoundTripDoesNotBlockOthers(t *testing.T) {
 				_, err := lk.TryAcquire(t.Context(), fmt.Sprint(round, i), time.Minute)
 				assert.NoError(t, err)
 			})
-			require.LessOrEqual(t, time.Since(start), transport.Overdue)
+			require.LessOrEqual(t, time.Since(start), transport.OverdueAfter)
 			require.True(t, round == 0 || time.Since(start) == 0, "overdue round trips must not count toward the limit")
 		}
 		time.Sleep(time.Minute)

@@ -105,7 +105,7 @@ func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term 
 // only errors that end Run.
 func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(context.Context, int64) error) (led time.Duration, _ error) {
 	failed := func(err error) error { return host.Failed(err, "redislock: a campaign fails; trying again") }
-	if err := host.Greet(ctx); err != nil && ctx.Err() == nil {
+	if err := host.CheckCredentials(ctx); err != nil && ctx.Err() == nil {
 		_ = failed(err) // WithLock decides, and tells the observer
 	}
 	elected := false

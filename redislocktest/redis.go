@@ -100,7 +100,7 @@ func prefixOf(lk *redislock.Locker) string {
 // otherwise be logged after the test.
 func (r *Redis) close() {
 	for _, h := range r.holders() {
-		h.locker.Abandon(h.token)
+		h.locker.Detach(h.token)
 	}
 	for _, s := range r.servers {
 		s.stop()

@@ -83,7 +83,7 @@ func (r *runner) run(ctx context.Context) error {
 		return nil
 	}
 	// The first tick may be a month away, and a wrong password should show now.
-	err = r.retry(ctx, tick, func() error { return r.host.Greet(ctx) })
+	err = r.retry(ctx, tick, func() error { return r.host.CheckCredentials(ctx) })
 	for err == nil && ctx.Err() == nil && !tick.IsZero() {
 		tick, err = r.step(ctx, tick)
 	}

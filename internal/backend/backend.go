@@ -50,8 +50,8 @@ type Backend interface {
 // timeout. A failed attempt may still take effect; see
 // [transport.MaybeExecuted].
 type Claim interface {
-	// About returns the claim's Spec.
-	About() *protocol.Spec
+	// LockSpec returns the claim's Spec.
+	LockSpec() *protocol.Spec
 
 	Acquire(ctx context.Context, a AcquireAttempt) (protocol.AcquireReply, error)
 	Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error)

@@ -55,7 +55,7 @@ func TestAttemptsAreBatched(t *testing.T) {
 // lock and end with err.
 func inFlight(t *testing.T, r *fakeredis.Redis, task *Task) (end func(err error)) {
 	call := transport.NewCall(t.Context(), fakeredis.Scripts["acquire"].Request(0, nil))
-	call.WillFinish()
+	call.MakeAsync()
 	task.Track(call)
 	return func(err error) {
 		require.NoError(t, r.Set(task.Keys.Lock, task.Token.Text))

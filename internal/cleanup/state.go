@@ -28,7 +28,7 @@ func (s *State) Update() {
 		if c.InFlight() {
 			return false
 		}
-		if !c.HasReply() {
+		if !c.OutcomeKnown() {
 			s.Unanswered = true
 		} else if left, r := protocol.LeftBy(c); left {
 			s.MayExist, s.LastGrant = true, max(s.LastGrant, r.Server)

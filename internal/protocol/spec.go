@@ -11,8 +11,8 @@ type Spec struct {
 	Limit    int // the most holders of a shared lock; 0 means no limit
 }
 
-// About returns s, so that an interface can expose an embedded Spec.
-func (s *Spec) About() *Spec { return s }
+// LockSpec returns s, so that an interface can expose an embedded Spec.
+func (s *Spec) LockSpec() *Spec { return s }
 
 // Value returns what the lock key holds for the token, as a script argument.
 func (s *Spec) Value() any {

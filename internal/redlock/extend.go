@@ -163,7 +163,7 @@ func (x *extensions) prune() {
 		if e.call.InFlight() {
 			return false
 		}
-		if !e.call.HasReply() {
+		if !e.call.OutcomeKnown() {
 			x.lost = min(cmp.Or(x.lost, e.ttl), e.ttl)
 		}
 		return true

@@ -54,7 +54,7 @@ func (n *node) start(ctx context.Context, r transport.Request, outcomes chan<- o
 
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var delivered atomic.Bool
-	c.WillFinish()
+	c.MakeAsync()
 	load := n.quorum.active.Load()
 	n.timer.Watch(c, r.Timeout, func() {
 		n.awaitBacklog(ctx, r.Timeout, max(load, n.quorum.active.Load()))

@@ -28,7 +28,7 @@ func TestReleaseLeavesSpecUnchanged(t *testing.T) {
 		reply, err := c.Release(t.Context(), backend.ReleaseAttempt{TTL: time.Hour})
 		require.NoError(t, err)
 		require.True(t, reply.Found)
-		require.Equal(t, spec, *c.About())
+		require.Equal(t, spec, *c.LockSpec())
 		c.mu.Lock() // the slowest server's vote may still be counted
 		defer c.mu.Unlock()
 		require.Equal(t, time.Hour, c.cleanupTask(t.Context(), q.nodes[0], c.states[0].State).TTL, "cleanup outlasts an extended lease")

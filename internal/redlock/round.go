@@ -118,7 +118,7 @@ func (r *round) failure() *Error {
 			continue
 		}
 		// An unreadable reply may stand for a write, like a vote in favor.
-		e.executed = e.executed || !v.call.HasReply() || v.call.Err == nil && !v.against
+		e.executed = e.executed || !v.call.OutcomeKnown() || v.call.Err == nil && !v.against
 		if v.pending && (r.cutShort || q.nodes[i].health.suspect()) {
 			v.err = context.DeadlineExceeded
 		}

@@ -29,7 +29,7 @@ type fakeServer struct {
 func (f *fakeServer) Start(ctx context.Context, r transport.Request) *transport.Call {
 	f.requests.Add(1)
 	c := transport.NewCall(ctx, r)
-	c.WillFinish()
+	c.MakeAsync()
 	go func() {
 		if transport.Sleep(ctx, f.delay) {
 			c.Finish(f.reply, f.err)
@@ -40,7 +40,7 @@ func (f *fakeServer) Start(ctx context.Context, r transport.Request) *transport.
 	return c
 }
 
-func (f *fakeServer) Shortage(string) string { return "" }
+func (f *fakeServer) PoolShortage(string) string { return "" }
 
 func (f *fakeServer) Process(_ context.Context, cmd redis.Cmder) error {
 	cmd.(*transport.NoRetryCmd).SetVal("# Server\r\nrun_id:" + f.id + "\r\n")

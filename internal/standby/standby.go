@@ -21,8 +21,8 @@ type Host struct {
 	locker *redislock.Locker
 	name   string
 
-	admitted bool // Redis has accepted the credentials
-	failing  bool // the current series of failures has been logged
+	authenticated bool // Redis has accepted the credentials
+	failing       bool // the current series of failures has been logged
 }
 
 // NewHost returns a Host that calls WithLock or Once with these arguments.
@@ -30,12 +30,12 @@ func NewHost(locker *redislock.Locker, name string, ttl time.Duration, opts []re
 	return &Host{Settings: access.SettingsOf(locker, name, ttl, opts), locker: locker, name: name}
 }
 
-// Greet finds out whether Redis accepts the credentials, unless that is known.
+// CheckCredentials finds out whether Redis accepts the credentials, unless that is known.
 // A request for the lock may not tell in time: it can wait for hours, and then
-// return the error of an outage. Greet returns only outages, since other errors
+// return the error of an outage. CheckCredentials returns only outages, since other errors
 // may concern its own request alone. It sends nothing if h is Invalid.
-func (h *Host) Greet(ctx context.Context) error {
-	if h.admitted || h.Invalid != nil {
+func (h *Host) CheckCredentials(ctx context.Context) error {
+	if h.authenticated || h.Invalid != nil {
 		return nil
 	}
 	if _, err := h.locker.Inspect(ctx, h.name); transport.IsOutage(err) {
@@ -46,7 +46,7 @@ func (h *Host) Greet(ctx context.Context) error {
 }
 
 // Served records that Redis answered a request, whoever holds the lock.
-func (h *Host) Served() { h.admitted, h.failing = true, false }
+func (h *Host) Served() { h.authenticated, h.failing = true, false }
 
 // Failed records that a request failed with err. It returns err if waiting
 // cannot fix that. Otherwise it logs warning, once for each series of failures.
@@ -72,7 +72,7 @@ func (h *Host) isPermanent(err error) bool {
 	}
 	// Redis restarts, and its ACL user is created a moment later. If every host
 	// gave up in between, none would be left.
-	if h.admitted && transport.IsRejected(err) {
+	if h.authenticated && transport.IsRejected(err) {
 		return false
 	}
 	return transport.Classify(err).Has(transport.Permanent)

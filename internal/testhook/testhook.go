@@ -33,8 +33,8 @@ type Locker interface {
 	// Lose ends the handles of token as lost.
 	Lose(token string)
 
-	// Abandon ends the handles of token without logging.
-	Abandon(token string)
+	// Detach ends the handles of token without logging.
+	Detach(token string)
 
 	// Recall makes the waiter with token check Redis at once.
 	Recall(token string)

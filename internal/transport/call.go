@@ -65,8 +65,8 @@ func NewCall(ctx context.Context, r Request) *Call {
 	return c
 }
 
-// WillFinish makes c asynchronous, so that Done blocks until Finish is called.
-func (c *Call) WillFinish() {
+// MakeAsync makes c asynchronous, so that Done blocks until Finish is called.
+func (c *Call) MakeAsync() {
 	if c.done == nil {
 		c.done = make(chan struct{})
 	}
@@ -157,9 +157,9 @@ func (c *Call) InFlight() bool {
 // Queued reports whether the call is still waiting for a round trip.
 func (c *Call) Queued() bool { return !c.Finished() && c.Request.progress.stage.Load() == stageQueued }
 
-// HasReply reports whether the outcome of the call is certain, so that the
+// OutcomeKnown reports whether the outcome of the call is certain, so that the
 // request cannot be executed later.
-func (c *Call) HasReply() bool { return !c.InFlight() && !c.Class.Has(Executed) }
+func (c *Call) OutcomeKnown() bool { return !c.InFlight() && !c.Class.Has(MayHaveRun) }
 
 // Finished reports whether Finish has been called. Unlike Done, it does not
 // make Reply and Err safe to read from another goroutine.
@@ -170,5 +170,5 @@ func (c *Call) Finished() bool { return c.finished.Load() }
 func (c *Call) TimedOut(limit time.Duration, e Engine) error {
 	done := !c.InFlight() // read first: the stage is final only after that
 	stage := c.Request.progress.stage.Load()
-	return noReply(limit, stage, done && stage != stageWritten, e.Shortage(c.Request.Key()))
+	return noReply(limit, stage, done && stage != stageWritten, e.PoolShortage(c.Request.Key()))
 }

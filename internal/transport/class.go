@@ -15,11 +15,11 @@ import (
 type Class uint8
 
 const (
-	// Executed: the request may have run, or may still.
-	Executed Class = 1 << iota
-	// Late: the request may run at any later time, because the server was not
+	// MayHaveRun: the request may have run, or may still.
+	MayHaveRun Class = 1 << iota
+	// MayRunLater: the request may run at any later time, because the server was not
 	// seen to close its connection.
-	Late
+	MayRunLater
 	// Transient: a prompt retry may succeed.
 	Transient
 	// Outage: a caller that is waiting or holding should keep trying.
@@ -44,7 +44,7 @@ const (
 	// The server did not get the request, or cannot serve yet.
 	unavailable = Transient | Outage
 	// The request may have arrived, but its reply did not.
-	replyLost = unavailable | Executed
+	replyLost = unavailable | MayHaveRun
 	// The connection broke, or a hook failed.
 	dropped = replyLost | Collateral
 	// The server rejected the connection rather than the command. A first
@@ -54,7 +54,7 @@ const (
 	// The server understood the request and did nothing.
 	refused Class = 0
 	// The reply proves nothing, since it may come from a proxy.
-	unfamiliar = Executed
+	unfamiliar = MayHaveRun
 )
 
 // replies classifies error replies by their state; see HasState. The codes are
@@ -85,7 +85,7 @@ var replies = []struct {
 		"ACL failure", "The user executing the script", // NOPERM inside a script
 	}},
 	{refused, []string{"NOSCRIPT", "MOVED", "ASK", "wrong number of arguments"}},
-	{dropped | Late, proxyFailures},
+	{dropped | MayRunLater, proxyFailures},
 }
 
 // Classify returns what is known about a request that ended with err.
@@ -97,8 +97,8 @@ func Classify(err error) Class {
 	if IsContextError(err) || IsTimeout(err) {
 		// One caller's context or TTL can cause these.
 		class &^= common | Collateral
-		if class.Has(Executed) {
-			class |= Late
+		if class.Has(MayHaveRun) {
+			class |= MayRunLater
 		}
 	}
 	return class
@@ -145,13 +145,13 @@ func classOfFailure(f Failure) (class Class) {
 		return f.known()
 	case multiError:
 		for _, part := range f.Parts() {
-			class |= Classify(part) & (Late | Permanent)
+			class |= Classify(part) & (MayRunLater | Permanent)
 		}
 	}
 	if f.MaybeExecuted() {
-		class |= Executed
+		class |= MayHaveRun
 	} else {
-		class &^= Late
+		class &^= MayRunLater
 	}
 	if f.Transient() { // only a minority can be set up wrongly
 		class = class&^Permanent | Transient
@@ -162,11 +162,11 @@ func classOfFailure(f Failure) (class Class) {
 	return class
 }
 
-// MaybeExecuted reports whether err is of the class [Executed].
-func MaybeExecuted(err error) bool { return Classify(err).Has(Executed) }
+// MaybeExecuted reports whether err is of the class [MayHaveRun].
+func MaybeExecuted(err error) bool { return Classify(err).Has(MayHaveRun) }
 
-// MaybeLate reports whether err is of the class [Late].
-func MaybeLate(err error) bool { return Classify(err).Has(Late) }
+// MaybeLate reports whether err is of the class [MayRunLater].
+func MaybeLate(err error) bool { return Classify(err).Has(MayRunLater) }
 
 // MaybeCollateral reports whether err is of the class [Collateral].
 func MaybeCollateral(err error) bool { return Classify(err).Has(Collateral) }

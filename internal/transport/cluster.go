@@ -82,7 +82,7 @@ func (c *cluster) NodeFor(key string) (addr string, on Subscriber) {
 	return addr, on
 }
 
-func (c *cluster) Shortage(key string) string {
+func (c *cluster) PoolShortage(key string) string {
 	_, primary := c.NodeFor(key)
 	return shortageOf(primary)
 }

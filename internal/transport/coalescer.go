@@ -51,7 +51,7 @@ func (co *coalescer) hold(p *pipeline, c *Call) bool {
 	if !co.active() {
 		return false
 	}
-	c.WillFinish()
+	c.MakeAsync()
 	co.calls[p] = append(co.calls[p], c)
 	if co.expected.Add(-1) == 0 {
 		co.flush()

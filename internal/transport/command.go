@@ -26,7 +26,7 @@ type NoRetryCmd struct {
 	writes   *writeRecorder // nil unless recordWrites was called
 	progress *progress      // nil if the command has no Call
 	tag      string         // see Request.Tag
-	frozen   bool           // hooks cannot modify the arguments
+	copyArgs bool           // hooks cannot modify the arguments
 
 	reply string // reply and err are set by settle
 	err   error
@@ -59,7 +59,7 @@ func (cmd *NoRetryCmd) Args() []any {
 			p.watch.enter(stageWritten)
 		}
 	}
-	if cmd.frozen {
+	if cmd.copyArgs {
 		return slices.Clone(cmd.Cmd.Args())
 	}
 	return cmd.Cmd.Args()
@@ -107,7 +107,7 @@ func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 			return cmp.Or(strings.TrimPrefix(body, " "), ReplyDone), nil
 		}
 		if !cmd.probe.neverWritten(cmd.Cmd.Args()) { // a mock need not know of tags
-			return "", errCrossed
+			return "", errWrongReply
 		}
 	}
 	if cmd.Err() == nil && cmd.Val() == int64(1) {

@@ -14,11 +14,11 @@ import (
 // A silentEngine never replies.
 type silentEngine struct{ Engine }
 
-func (silentEngine) RefreshTopology(string) {}
-func (silentEngine) Shortage(string) string { return "" }
+func (silentEngine) RefreshTopology(string)     {}
+func (silentEngine) PoolShortage(string) string { return "" }
 func (silentEngine) Start(ctx context.Context, r Request) *Call {
 	c := NewCall(ctx, r)
-	c.WillFinish()
+	c.MakeAsync()
 	return c
 }
 

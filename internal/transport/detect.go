@@ -27,8 +27,8 @@ var (
 	shardedType  = reflect.TypeFor[sharded]()
 )
 
-// A Deployment describes what is behind a client.
-type Deployment struct {
+// A ClientInfo describes what is behind a client.
+type ClientInfo struct {
 	Cluster Topology       // nil unless the client is known to use a cluster
 	Single  bool           // the client is known to use one server
 	Options *redis.Options // of the *redis.Client, if it is reachable
@@ -40,15 +40,15 @@ type Deployment struct {
 //
 // It returns an error if the client is unsafe for locks, or wraps a cluster
 // client without exposing its [Topology]. For an opaque wrapper it returns the
-// zero Deployment.
-func Detect(client Client) (Deployment, error) {
+// zero ClientInfo.
+func Detect(client Client) (ClientInfo, error) {
 	return detect(reflect.ValueOf(client), 0)
 }
 
 // maxWrappers bounds the depth of the search, in case wrappers form a cycle.
 const maxWrappers = 16
 
-func detect(v reflect.Value, depth int) (d Deployment, err error) {
+func detect(v reflect.Value, depth int) (d ClientInfo, err error) {
 	for v.Kind() == reflect.Interface {
 		v = v.Elem()
 	}
@@ -84,7 +84,7 @@ func detect(v reflect.Value, depth int) (d Deployment, err error) {
 // detectFields classifies a struct by the client that it embeds, or else by the
 // clients in its fields. Since any of those may be the one in use, it rejects
 // the struct only if it rejects them all.
-func detectFields(v reflect.Value, depth int) (d Deployment, err error) {
+func detectFields(v reflect.Value, depth int) (d ClientInfo, err error) {
 	var embedded, named []reflect.Value
 	for i := range v.NumField() {
 		switch field := v.Field(i); {

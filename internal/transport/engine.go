@@ -36,9 +36,9 @@ type Engine interface {
 	// RefreshTopology looks for a failover in the background after a request
 	// for key has timed out. The key is empty if the request had none.
 	RefreshTopology(key string)
-	// Shortage describes the connection pool of the server that owns key if it
+	// PoolShortage describes the connection pool of the server that owns key if it
 	// is exhausted, and returns "" otherwise.
-	Shortage(key string) string
+	PoolShortage(key string) string
 	// Primaries returns the servers that share the keyspace. It may block past
 	// the end of ctx.
 	Primaries(ctx context.Context) ([]Processor, error)
@@ -70,11 +70,11 @@ type Topology interface {
 
 // Config describes the deployment behind a client.
 type Config struct {
-	Cluster  Topology      // nil unless the client is known to use a cluster
-	Single   bool          // the client is known to use one server
-	Replicas int           // replicas to wait for; see Request.Acknowledged
-	Timeout  time.Duration // how long to wait for them
-	Log      Log
+	Cluster        Topology      // nil unless the client is known to use a cluster
+	Single         bool          // the client is known to use one server
+	Replicas       int           // replicas to wait for; see Request.Acknowledged
+	ReplicaTimeout time.Duration // how long to wait for them
+	Log            Log
 }
 
 // NewEngine returns the engine that suits config.

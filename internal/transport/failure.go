@@ -34,7 +34,7 @@ type failure struct {
 
 func (f *failure) Error() string       { return f.text }
 func (f *failure) Unwrap() error       { return f.cause }
-func (f *failure) MaybeExecuted() bool { return f.class.Has(Executed) }
+func (f *failure) MaybeExecuted() bool { return f.class.Has(MayHaveRun) }
 func (f *failure) Transient() bool     { return f.class.Has(Transient) }
 func (f *failure) Outage() bool        { return f.class.Has(Outage) }
 func (f *failure) known() Class        { return f.class }
@@ -54,7 +54,7 @@ func (*timeout) Timeout() bool { return true }
 func NoReply(waited time.Duration) error { return noReply(waited, stageWritten, false, "") }
 
 // noReply is like NoReply, but adds the stage that the request reached, whether
-// it was dropped unwritten, and the result of Engine.Shortage.
+// it was dropped unwritten, and the result of Engine.PoolShortage.
 func noReply(waited time.Duration, stage int32, unsent bool, shortage string) error {
 	what, why := "nothing was sent to Redis", shortage
 	switch {
@@ -76,7 +76,7 @@ func noReply(waited time.Duration, stage int32, unsent bool, shortage string) er
 
 // notSent wraps the error of a request that was never written.
 func notSent(err error) error {
-	return &failure{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ (Executed | Late)}
+	return &failure{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ (MayHaveRun | MayRunLater)}
 }
 
 // resent returns the error for a command that the client resent after err and
@@ -106,7 +106,7 @@ func notReplicated(reason string, class Class) error {
 
 var (
 	// errReplaced is the error of a call that a stallMonitor gave up on.
-	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | Late}
-	// errCrossed does not quote the reply, which may be the application's data.
-	errCrossed error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | Late}
+	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | MayRunLater}
+	// errWrongReply does not quote the reply, which may be the application's data.
+	errWrongReply error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | MayRunLater}
 )

@@ -16,9 +16,9 @@ const (
 	// BatchSize limits the requests in a batch, because Redis serves no other
 	// client while it executes one.
 	BatchSize = 64
-	// Overdue is the age at which a round trip stops counting towards Trips.
+	// OverdueAfter is the age at which a round trip stops counting towards Trips.
 	// Its connection may be stuck while others work.
-	Overdue = 25 * time.Millisecond
+	OverdueAfter = 25 * time.Millisecond
 	// forgetAfter is the age at which it stops counting at all, since a client
 	// without a read timeout may never end it.
 	forgetAfter = 6 * time.Second
@@ -63,10 +63,10 @@ type limits struct {
 // newPipeline returns the lane's pipeline for the server behind s.
 func (l lane) newPipeline(s sender, replicas *replication, co *coalescer) *pipeline {
 	p := &pipeline{sender: s, coalescer: co}
-	p.limits = limits{overdue: Overdue, burstTrips: BurstTrips, maxTrips: 256, batchSize: BatchSize, batchWeight: 4096}
+	p.limits = limits{overdue: OverdueAfter, burstTrips: BurstTrips, maxTrips: 256, batchSize: BatchSize, batchWeight: 4096}
 	switch l {
 	case laneAcknowledged: // holds its connections too long to burst
-		p.replicas, p.overdue, p.burstTrips = replicas, Overdue+replicas.maxWait(), Trips
+		p.replicas, p.overdue, p.burstTrips = replicas, OverdueAfter+replicas.maxWait(), Trips
 	case laneBackground:
 		p.background, p.coalescer = true, new(coalescer) // takes no part in bursts
 		p.limits = limits{overdue: 250 * time.Millisecond, burstTrips: Trips, maxTrips: 4, batchSize: 1024, batchWeight: 16384}

@@ -27,7 +27,7 @@ type NodeTimer struct {
 // While the server is failing, the last two periods shrink to limit, so a dead
 // server causes the longer wait only once.
 //
-// Watch must be called after c.WillFinish and before c.Request is passed to an
+// Watch must be called after c.MakeAsync and before c.Request is passed to an
 // Engine. It does not finish c, and expired may race with a reply.
 func (t *NodeTimer) Watch(c *Call, limit time.Duration, expired func()) {
 	w := &watch{node: t, limit: limit, expired: expired, since: time.Now()}

@@ -23,7 +23,7 @@ func startTimed(t *testing.T, timer *NodeTimer, conn Conn, n int) (calls []*Call
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		c := NewCall(ctx, r)
-		c.WillFinish()
+		c.MakeAsync()
 		c.WhenDone(cancel)
 		timer.Watch(c, nodeLimit, func() { c.Finish("", c.TimedOut(nodeLimit, conn)) })
 		inner := conn.Start(ctx, c.Request)

@@ -20,7 +20,7 @@ func newPanicError(value any) *PanicError {
 	if value != nil {
 		text = fmt.Sprintf("a hook or mock of the client panicked: %v", value)
 	}
-	return &PanicError{failure{text: text, class: Executed | Collateral}, string(debug.Stack())}
+	return &PanicError{failure{text: text, class: MayHaveRun | Collateral}, string(debug.Stack())}
 }
 
 // Recover runs f and calls failed if f panics or calls runtime.Goexit. After

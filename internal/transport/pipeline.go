@@ -47,7 +47,7 @@ func (p *pipeline) InFlight() (trips, queued int) {
 
 func (p *pipeline) Start(ctx context.Context, r Request) *Call {
 	c := NewCall(ctx, r)
-	c.WillFinish()
+	c.MakeAsync()
 	if id, ok := p.admit(c); ok {
 		go p.run(id, c.self[:])
 	}
@@ -77,7 +77,7 @@ func (p *pipeline) admit(c *Call) (id int, ok bool) {
 	if p.queue.len() == 0 && p.hasRoom(c.Sent) {
 		return p.begin(c.Sent), true
 	}
-	c.WillFinish()
+	c.MakeAsync()
 	p.queue.push(c)
 	p.flush(c.Sent)
 	return 0, false

@@ -85,8 +85,8 @@ func TestNewRequestDoesNotOvertakeQueue(t *testing.T) {
 		client.AddHook(&erraticServer{})
 		p := newPipeline(client)
 		first := NewCall(t.Context(), NewScript("").Request(time.Hour, []any{"key"}, time.Now()))
-		first.WillFinish()
-		p.trips = []trip{{-1, time.Now().Add(-Overdue)}, {-2, time.Now().Add(-Overdue)}}
+		first.MakeAsync()
+		p.trips = []trip{{-1, time.Now().Add(-OverdueAfter)}, {-2, time.Now().Add(-OverdueAfter)}}
 		p.queue.push(first)
 		p.Do(t.Context(), first.Request)
 		require.False(t, first.InFlight())

@@ -28,7 +28,7 @@ func newReplication(config Config) *replication {
 	if config.Replicas == 0 {
 		return nil
 	}
-	rp := &replication{replicas: config.Replicas, timeout: config.Timeout}
+	rp := &replication{replicas: config.Replicas, timeout: config.ReplicaTimeout}
 	rp.unsharded.Store(config.Single)
 	return rp
 }
@@ -157,7 +157,7 @@ func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cm
 			calls[j] = batch[i]
 			replays[j].Cmd = *redis.NewCmd(ctx, args...)
 			replays[j].tag = cmds[i].tag
-			replays[j].frozen = true // the node's hooks have already been applied
+			replays[j].copyArgs = true // the node's hooks have already been applied
 		}
 		rp.process(ctx, primary, calls, replays)
 		for j, i := range indexes {

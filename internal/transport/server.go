@@ -39,7 +39,7 @@ func (e *server) NodeFor(string) (addr string, on Subscriber) { return "", e.cli
 // RefreshTopology does nothing: a failover client follows its primary unaided.
 func (e *server) RefreshTopology(string) {}
 
-func (e *server) Shortage(string) string { return shortageOf(e.client) }
+func (e *server) PoolShortage(string) string { return shortageOf(e.client) }
 
 func (e *server) Primaries(context.Context) ([]Processor, error) {
 	return []Processor{e.client}, nil

@@ -243,7 +243,7 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 				require.NoError(t, err)
 				require.NoError(t, lock.Release(t.Context()))
 			})
-			require.LessOrEqual(t, took, 2*rtt+2*transport.Overdue)
+			require.LessOrEqual(t, took, 2*rtt+2*transport.OverdueAfter)
 		}
 		require.NoError(t, kept.Err())
 		require.NoError(t, kept.Release(t.Context()))
