@@ -260,7 +260,7 @@ func (a *acquisition) failed(err error) error {
 		e.Op = opResume
 	}
 	if a.blocker != nil && errors.Is(err, ErrNotAcquired) {
-		e.Holder, e.Err = a.blocker.now(), refusedError{err, a.blocker.describe()}
+		e.Holder, e.Err = a.blocker.info(), refusedError{err, a.blocker.describe()}
 	}
 	if a.opts.runsFn {
 		e.Err = notRunError{e.Err}

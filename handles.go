@@ -8,7 +8,7 @@ import (
 
 // A handleTable finds the handles of a token, of which Resume can make several.
 // It lists a handle for as long as the others must take it into account; see
-// [Lock.follow]. The zero value is ready to use.
+// [Lock.syncWithState]. The zero value is ready to use.
 type handleTable struct {
 	mu      sync.Mutex // no other mutex is taken while it is held
 	records map[string]tokenRecord
@@ -28,7 +28,7 @@ func (t *handleTable) Add(l *Lock, ttl time.Duration) {
 	}
 	rec, ok := t.records[l.spec.Token.Text]
 	if !ok {
-		rec.handles = l.room[:0]
+		rec.handles = l.tableSlot[:0]
 	}
 	t.records[l.spec.Token.Text] = tokenRecord{append(rec.handles, l), max(rec.longestTTL, ttl)}
 }
@@ -75,12 +75,12 @@ func (t *handleTable) Of(token string, except *Lock) (handles []*Lock) {
 
 // Any reports whether a handle of token passes test, which runs under its mutex.
 func (t *handleTable) Any(token string, test func(*Lock) bool) bool {
-	return slices.ContainsFunc(t.Of(token, nil), func(l *Lock) bool { return l.is(test) })
+	return slices.ContainsFunc(t.Of(token, nil), func(l *Lock) bool { return l.satisfies(test) })
 }
 
 // Live returns the valid handles of token.
 func (t *handleTable) Live(token string) []*Lock {
-	return slices.DeleteFunc(t.Of(token, nil), func(l *Lock) bool { return !l.is((*Lock).valid) })
+	return slices.DeleteFunc(t.Of(token, nil), func(l *Lock) bool { return !l.satisfies((*Lock).valid) })
 }
 
 // Find returns the valid handles of all tokens that match.
@@ -90,7 +90,7 @@ func (t *handleTable) Find(match func(*Lock) bool) (handles []*Lock) {
 		handles = append(handles, rec.handles...)
 	}
 	t.mu.Unlock()
-	return slices.DeleteFunc(handles, func(l *Lock) bool { return !l.is((*Lock).valid) || !match(l) })
+	return slices.DeleteFunc(handles, func(l *Lock) bool { return !l.satisfies((*Lock).valid) || !match(l) })
 }
 
 // Len returns the number of tokens.

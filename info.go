@@ -98,9 +98,9 @@ func newHolder(name string, left time.Duration, fence int64, value string) *hold
 	return &holder{name, waitq.Holder{At: time.Now(), Remaining: left, Fence: fence, Value: value}}
 }
 
-// now returns the holder as an Info, with TTL reduced by the time since the
+// info returns the holder as an Info, with TTL reduced by the time since the
 // refusal.
-func (h *holder) now() Info {
+func (h *holder) info() Info {
 	info := Info{Name: h.name, Fence: h.Fence}
 	info.setHolder(protocol.ParseValue(h.Value), max(h.Remaining, -1))
 	if info.TTL > 0 {
@@ -114,16 +114,16 @@ func (h *holder) now() Info {
 
 // describe returns a description for errors and logs.
 func (h *holder) describe() string {
-	now := h.now()
+	info := h.info()
 	who, rest := "somebody else", ""
-	if now.Metadata != "" {
-		who = quote(now.Metadata)
+	if info.Metadata != "" {
+		who = quote(info.Metadata)
 	}
 	switch {
-	case now.TTL < 0:
+	case info.TTL < 0:
 		rest = " without an expiry"
-	case now.TTL > 0:
-		rest = " for another " + formatLease(now.TTL)
+	case info.TTL > 0:
+		rest = " for another " + formatLease(info.TTL)
 	}
 	switch protocol.ParseValue(h.Value).Marker {
 	case protocol.KeptMarker:
@@ -131,8 +131,8 @@ func (h *holder) describe() string {
 	case protocol.RevokedMarker:
 		return "revoked, but perhaps in use by " + who + rest
 	case protocol.SharedMarker:
-		if now.Holders > 1 {
-			who += fmt.Sprintf(" and %d more", now.Holders-1)
+		if info.Holders > 1 {
+			who += fmt.Sprintf(" and %d more", info.Holders-1)
 		}
 		return "shared by " + who + rest
 	case protocol.RollMarker:

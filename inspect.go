@@ -249,12 +249,12 @@ func (l *Lock) prompt() {
 }
 
 // endRevoked ends every handle of token as revoked, with its contexts, and
-// reports whether the marker may be released. It may not while a handle is
-// pinned: the function of a WithLock call may still be rolling back, and that
-// call releases the marker when the function returns.
+// reports whether the marker may be released. It may not while WithLock runs a
+// function under one of them. That function may still be rolling back, and
+// WithLock releases the marker when it returns.
 func (lk *Locker) endRevoked(token string) (free bool) {
 	lk.loseAll(token, errLostRevoked)
-	return !lk.handles.Any(token, func(l *Lock) bool { return l.pinned })
+	return !lk.handles.Any(token, func(l *Lock) bool { return l.runsFn })
 }
 
 // endRevoked is [Locker.endRevoked] for l's token. The caller must pass the

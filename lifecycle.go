@@ -66,13 +66,13 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 	case on == onDetach && from != stateReleasing:
 		cause := l.failed(opHold, ErrDetached)
 		if moved = l.term.End(cause); moved {
-			l.state, l.pinned = stateEnded, false
+			l.state, l.runsFn = stateEnded, false
 			l.release = &release{err: ErrDetached, done: closed}
 			l.observed.ended(EventReleased, cause)
 		}
 
 	case on == onRelease && from != stateReleasing:
-		l.state, l.pinned, moved = stateReleasing, false, true
+		l.state, l.runsFn, moved = stateReleasing, false, true
 		if l.release = &l.firstRelease; l.release.done != nil {
 			l.release = new(release)
 		}
@@ -97,13 +97,13 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 	case on == onSettle && from == stateUnconfirmed:
 		l.state, moved = stateStopped, true
 	}
-	l.follow()
+	l.syncWithState()
 	return moved
 }
 
-// follow brings the watchdog, the settle timer and the Locker's table of handles
-// into line with the state. l.mu must be held.
-func (l *Lock) follow() {
+// syncWithState brings the watchdog, the settle timer and the Locker's table of
+// handles into line with the state. l.mu must be held.
+func (l *Lock) syncWithState() {
 	if l.state != stateHeld {
 		l.watchdog.stop()
 	}
@@ -118,7 +118,7 @@ func (l *Lock) follow() {
 		l.settle = nil
 	}
 
-	listed := l.state == statePending || l.pinned || l.mayRelease() || l.valid()
+	listed := l.state == statePending || l.runsFn || l.releaseMayRun() || l.valid()
 	switch {
 	case listed && !l.listed:
 		l.lk.handles.Add(l, l.spec.TTL)
@@ -134,12 +134,12 @@ func (l *Lock) valid() bool {
 	return l.state != statePending && l.state != stateEnded && l.term.Err() == nil
 }
 
-// mayRelease reports whether a release through l may take effect at any time.
+// releaseMayRun reports whether a release through l may take effect at any time.
 // l.mu must be held.
-func (l *Lock) mayRelease() bool { return l.state == stateReleasing || l.state == stateUnconfirmed }
+func (l *Lock) releaseMayRun() bool { return l.state == stateReleasing || l.state == stateUnconfirmed }
 
-// is returns the result of a test that needs l.mu.
-func (l *Lock) is(test func(*Lock) bool) bool {
+// satisfies returns the result of a test that needs l.mu.
+func (l *Lock) satisfies(test func(*Lock) bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return test(l)
@@ -152,8 +152,8 @@ func (l *Lock) apply(on trigger, err error) (moved bool) {
 	return l.move(on, err)
 }
 
-// leave applies a trigger that ends the handle without a release.
-func (l *Lock) leave(on trigger, err error) (moved bool) {
+// endUnreleased applies a trigger that ends the handle without a release.
+func (l *Lock) endUnreleased(on trigger, err error) (moved bool) {
 	// The handle ends first, because a renewal that finds the claim abandoned
 	// would report a loss.
 	if moved = l.apply(on, err); moved {
@@ -165,7 +165,7 @@ func (l *Lock) leave(on trigger, err error) (moved bool) {
 
 // lose ends the handle as lost. It returns false if it had already ended.
 func (l *Lock) lose(why *lossError) (first bool) {
-	if first = l.leave(onLoss, why); first && why == errGone {
+	if first = l.endUnreleased(onLoss, why); first && why == errGone {
 		l.explainLoss()
 	}
 	return first
@@ -232,9 +232,9 @@ func (l *Lock) wakeWaiters() {
 	}
 }
 
-// recheck wakes the waiters if l has already ended. Call it after registering l
+// wakeIfEnded wakes the waiters if l has already ended. Call it after registering l
 // as the holder of a local queue, which would have missed an earlier end.
-func (l *Lock) recheck() {
+func (l *Lock) wakeIfEnded() {
 	if l.term.Err() != nil {
 		l.wakeWaiters()
 	}

@@ -29,14 +29,14 @@ type Lock struct {
 	observed *observation // nil without an observer
 	watchdog *watchdog    // nil if the lock is never renewed
 
-	term     lease.Term            // its Err says whether and why the handle has ended
-	reported atomic.Pointer[error] // the result of Err, once it is final
-	room     [1]*Lock              // lets handleTable list a token without allocating
+	term      lease.Term            // its Err says whether and why the handle has ended
+	reported  atomic.Pointer[error] // the result of Err, once it is final
+	tableSlot [1]*Lock              // lets handleTable list a token without allocating
 
 	mu           sync.Mutex
 	state        state
-	partial      bool // the lock belongs to a set that is still being acquired
-	pinned       bool // WithLock will release it; see endRevoked
+	inPartialSet bool // the lock belongs to a set that is still being acquired
+	runsFn       bool // WithLock will release it; see endRevoked
 	ownerless    bool // nobody is left to repeat a failed release
 	listed       bool // in Locker.handles
 	lossLogged   bool
@@ -61,7 +61,7 @@ func (lk *Locker) newLock(a *acquisition, g waitq.Grant) *Lock {
 
 // newHandle returns a handle in statePending.
 func (a *acquisition) newHandle() *Lock {
-	return &Lock{lk: a.lk, spec: a.Spec, claim: a.claim, observed: a.observed, partial: a.opts.inSet}
+	return &Lock{lk: a.lk, spec: a.Spec, claim: a.claim, observed: a.observed, inPartialSet: a.opts.inSet}
 }
 
 // start starts tracking the lease of a grant. It returns false if the handle has
@@ -91,12 +91,12 @@ func (l *Lock) start(a *acquisition, g waitq.Grant) bool {
 // age is the time since the grant, which is nonzero for a member of a set.
 func (l *Lock) activate(opts acquireOptions, age time.Duration) {
 	l.mu.Lock()
-	l.partial = false
+	l.inPartialSet = false
 	if opts.minHold > 0 {
 		l.minHold = opts.minHold + age
 	}
-	l.pinned = opts.runsFn && l.state != stateEnded
-	l.follow()
+	l.runsFn = opts.runsFn && l.state != stateEnded
+	l.syncWithState()
 	l.mu.Unlock()
 	if opts.watchdog {
 		l.watchdog.start(opts)
@@ -406,7 +406,7 @@ func (l *Lock) checkExtendable() error {
 // A renewal or Extend that has had no reply may still set the lease to its TTL,
 // without the new holder knowing.
 func (l *Lock) Detach() string {
-	if l.isZero() || l.cause() != nil || !l.leave(onDetach, nil) {
+	if l.isZero() || l.cause() != nil || !l.endUnreleased(onDetach, nil) {
 		return ""
 	}
 	return l.spec.Token.Text
@@ -446,7 +446,7 @@ func (l *Lock) expiryCause() *lossError {
 // warnLocked logs a warning, unless no caller has received the lock yet. l.mu
 // must be held.
 func (l *Lock) warnLocked(message string, err error, extra ...any) {
-	if l.partial {
+	if l.inPartialSet {
 		return
 	}
 	args := []any{"key", l.spec.Keys.Lock, "token", shortToken(l.spec.Token.Text), "fence", l.fence, "error", err}

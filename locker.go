@@ -88,7 +88,7 @@ func New(client Client, opts ...Option) *Locker {
 	o := newOptions(opts)
 	lk := new(Locker)
 	hooks := cleanup.Hooks{
-		Started: lk.cleanupStarted, Undone: lk.undone, Settled: lk.settled,
+		Started: lk.cleanupStarted, Undone: lk.cleanupReleased, Settled: lk.cleanupSettled,
 		Freed: func(t *cleanup.Task) { lk.queues.RetryHead(t.Keys.Lock) },
 	}
 	single := backend.NewSingle(newEngine(d, client, o), o.config(), o.replicaTimeout, hooks)
@@ -155,7 +155,7 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 		servers = append(servers, redlock.Server{Addr: addrOf(client), Client: client, Conn: transport.NewConn(newEngine(d, client, o))})
 	}
 	lk := new(Locker)
-	q, err := redlock.New(servers, o.config(), o.nodeTimeout, cleanup.Hooks{Started: lk.cleanupStarted, Undone: lk.undone}, o.log)
+	q, err := redlock.New(servers, o.config(), o.nodeTimeout, cleanup.Hooks{Started: lk.cleanupStarted, Undone: lk.cleanupReleased}, o.log)
 	if err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
 	}
@@ -231,7 +231,7 @@ func (lk *Locker) init(b backend.Backend, clustered bool, opts *options) {
 	lk.fences = diagnose.NewFenceMeter(opts.fenceRetention, opts.log)
 	lk.queues.Poll, lk.queues.Clustered = opts.pollInterval, clustered
 	lk.queues.Inboxes.Config = waitq.Config{
-		Prefix: opts.prefix, NodeFor: b.NodeFor, Received: lk.pushed, Changed: lk.queues.Changed,
+		Prefix: opts.prefix, NodeFor: b.NodeFor, Received: lk.handlePush, Changed: lk.queues.Changed,
 		Warn: opts.log.Warn, Polling: opts.observer.polling, Log: opts.log,
 	}
 }
@@ -337,20 +337,20 @@ func (lk *Locker) cleanupStarted(t *cleanup.Task) {
 	lk.log.Debug("redislock: cleaning up", "key", t.Keys.Lock, "token", shortToken(t.Token.Text), "reason", string(t.Reason))
 }
 
-// undone reports that cleanup released an orphaned lock.
-func (lk *Locker) undone(t *cleanup.Task) {
+// cleanupReleased reports that cleanup released an orphaned lock.
+func (lk *Locker) cleanupReleased(t *cleanup.Task) {
 	lk.opts.observer.undone(t.Ctx, lk.opts.prefix, t.Keys.Lock, t.Token.Text)
 }
 
-// settled records that cleanup has removed a token from Redis.
-func (lk *Locker) settled(t *cleanup.Task) {
+// cleanupSettled records that cleanup has removed a token from Redis.
+func (lk *Locker) cleanupSettled(t *cleanup.Task) {
 	for _, l := range lk.handles.Of(t.Token.Text, nil) {
 		l.apply(onSettle, nil)
 	}
 }
 
-// pushed handles a message from an inbox: a grant, or a prompt to check Redis.
-func (lk *Locker) pushed(payload string) {
+// handlePush handles a message from an inbox: a grant, or a prompt to check Redis.
+func (lk *Locker) handlePush(payload string) {
 	token, g, ok := waitq.ParseGrant(payload)
 	switch {
 	case !ok || lk.queues.Pushed(token, g):
@@ -367,5 +367,5 @@ func (lk *Locker) noteHeld(l *Lock) {
 		return // it hands nothing off
 	}
 	lk.queues.Held(l.spec.Keys.Lock, l.spec.Token.Text)
-	l.recheck()
+	l.wakeIfEnded()
 }

@@ -33,7 +33,7 @@ type Locks struct {
 	reported atomic.Pointer[error] // the result of Err, once it is final
 
 	watchOnce sync.Once
-	first     lease.Ending // ends with the first lock, once watch has run
+	ending    lease.Ending // ends with the first lock, once watch has run
 }
 
 // windowSize returns the number of names that a set works on at a time.
@@ -77,7 +77,7 @@ func (ls *Locks) Release(ctx context.Context) error {
 	}
 	errs := ls.release(ctx, deadline.Budget{Cancel: ctx.Done(), Grace: releaseGrace})
 	first := errs[0]
-	if errs = slices.DeleteFunc(errs, isGivenUp); len(errs) == 0 {
+	if errs = slices.DeleteFunc(errs, isReleasedOrDetached); len(errs) == 0 {
 		return first
 	}
 	err := joinAll(errs)
@@ -99,9 +99,11 @@ func (ls *Locks) release(ctx context.Context, budget deadline.Budget) []error {
 	return errs
 }
 
-// isGivenUp reports whether err means that the holder has already released or
+// isReleasedOrDetached reports whether err means that the holder has already released or
 // detached the lock.
-func isGivenUp(err error) bool { return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached) }
+func isReleasedOrDetached(err error) bool {
+	return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached)
+}
 
 // startReleases is Lock.startRelease for many locks. The first lock is sent
 // last, so that a set that waits for it finds the others free.
@@ -188,7 +190,7 @@ type breaker struct {
 }
 
 func (b *breaker) record(err error) {
-	if err == nil || errors.Is(err, ErrNotHeld) || isGivenUp(err) || !transport.IsTransient(err) {
+	if err == nil || errors.Is(err, ErrNotHeld) || isReleasedOrDetached(err) || !transport.IsTransient(err) {
 		b.failures.Store(0)
 	} else if b.failures.Add(1) == int32(b.limit) {
 		b.tripped.Store(&err)
@@ -209,7 +211,7 @@ func (ls *Locks) Done() <-chan struct{} {
 		return l.Done()
 	}
 	ls.watchOnce.Do(ls.watch)
-	return ls.first.Context().Done()
+	return ls.ending.Context().Done()
 }
 
 // Err returns nil while all locks are held. After that it always returns the
@@ -232,7 +234,7 @@ func (ls *Locks) cause() error {
 	if err := ls.reported.Load(); err != nil {
 		return *err
 	}
-	cause := ls.first.Err()
+	cause := ls.ending.Err()
 	for _, l := range ls.locks {
 		if errors.Is(cause, ErrLost) {
 			break
@@ -254,12 +256,12 @@ func (ls *Locks) Context(parent context.Context) (context.Context, context.Cance
 	if err := ls.cause(); err != nil {
 		return canceled(parent, err)
 	}
-	return ls.first.Derive(parent)
+	return ls.ending.Derive(parent)
 }
 
 // watch arranges for the first lock that ends to end the set.
 func (ls *Locks) watch() {
-	end := func(cause error) { ls.first.End(cause) }
+	end := func(cause error) { ls.ending.End(cause) }
 	for _, l := range ls.locks {
 		l.term.OnEnd(end)
 	}
@@ -290,7 +292,7 @@ func (ls *Locks) finish(ctx context.Context, returned bool) error {
 		}
 	}
 	errs := ls.release(ctx, longest.finishBudget(ctx, returned && ls.lost() == nil))
-	return joinAll(slices.DeleteFunc(errs, isGivenUp))
+	return joinAll(slices.DeleteFunc(errs, isReleasedOrDetached))
 }
 
 func (ls *Locks) flushLog(ctx context.Context, err error) { ls.locks[0].flushLog(ctx, err) }

@@ -250,17 +250,17 @@ func (l *Lock) endReleaseAttempt(ctx context.Context, a releaseAttempt, reply pr
 		return !transport.IsTransient(err), err
 	case reply.Revoked, isRevoked(l.term.Err()):
 		return true, errRevoked
-	case reply.Found, l.releasedUnheard(reply):
+	case reply.Found, l.freedByEarlierAttempt(reply):
 		return true, nil
 	}
 	return true, ErrNotHeld
 }
 
-// releasedUnheard reports whether to credit an earlier attempt, whose reply was
+// freedByEarlierAttempt reports whether to credit an earlier attempt, whose reply was
 // lost, with freeing a lock that this one did not find. It does unless Redis has
 // evidence to the contrary. A record of released tokens would remove all doubt,
 // but every release would pay for it.
-func (l *Lock) releasedUnheard(reply protocol.ReleaseReply) bool {
+func (l *Lock) freedByEarlierAttempt(reply protocol.ReleaseReply) bool {
 	return l.unanswered.inTime && !reply.Lost && !backend.TakenBefore(l.unanswered.at, reply, l.fence, l.spec.Keys.Shared)
 }
 

@@ -62,7 +62,7 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	// finds the handle and ends it.
 	l := a.newHandle()
 	l.mu.Lock()
-	l.follow()
+	l.syncWithState()
 	l.mu.Unlock()
 	a.lk.clocks.Begin()
 	defer func() {
@@ -75,7 +75,7 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 			a.claim.Undo(ctx, cleanup.CallerLeft) // only this call knows the new token
 		}
 	}()
-	if a.lk.handles.Any(token, (*Lock).mayRelease) {
+	if a.lk.handles.Any(token, (*Lock).releaseMayRun) {
 		return nil, errResumedTooLate
 	}
 	a.claim.Adopt()

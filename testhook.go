@@ -86,10 +86,10 @@ func (w *watchdog) renewsFor() (d time.Duration, running bool) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.deadline.IsZero() {
+	if w.maxHoldEnd.IsZero() {
 		return protocol.MaxLease, !w.stopped
 	}
-	return min(time.Until(w.deadline), protocol.MaxLease), !w.stopped
+	return min(time.Until(w.maxHoldEnd), protocol.MaxLease), !w.stopped
 }
 
 // advance ages the maximum hold as if d had elapsed.
@@ -99,7 +99,7 @@ func (w *watchdog) advance(d time.Duration) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.deadline.IsZero() {
-		w.deadline = w.deadline.Add(-d)
+	if !w.maxHoldEnd.IsZero() {
+		w.maxHoldEnd = w.maxHoldEnd.Add(-d)
 	}
 }

@@ -52,7 +52,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 			lock, err = a.lk.newLock(a, *late), nil
 		}
 		if lock != nil {
-			lock.recheck()
+			lock.wakeIfEnded()
 		}
 	}()
 	return a.waitLoop(ctx, requestCtx)

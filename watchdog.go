@@ -58,13 +58,13 @@ type watchdog struct {
 	lock  *Lock
 	inSet bool // the lock renews together with the rest of its set
 
-	mu       sync.Mutex
-	timer    *window.Timer // nil until started
-	deadline time.Time     // set by WithMaxHold
-	backoff  transport.Backoff
-	round    *renewalRound // nil unless a request is in flight
-	stopped  bool
-	warned   bool // the current series of failures was logged
+	mu         sync.Mutex
+	timer      *window.Timer // nil until started
+	maxHoldEnd time.Time     // set by WithMaxHold
+	backoff    transport.Backoff
+	round      *renewalRound // nil unless a request is in flight
+	stopped    bool
+	warned     bool // the current series of failures was logged
 }
 
 // A renewalRound is a group of overlapping renewals. The first success cancels
@@ -89,7 +89,7 @@ func (w *watchdog) start(opts acquireOptions) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if opts.hasMaxHold {
-		w.deadline = time.Now().Add(opts.maxHold)
+		w.maxHoldEnd = time.Now().Add(opts.maxHold)
 	}
 	if !w.stopped && w.timer == nil {
 		w.setTimer(w.firstDelay())
@@ -148,10 +148,10 @@ func (w *watchdog) begin() (r renewalRequest, ok bool) {
 	}
 	if w.round == nil {
 		w.round = new(renewalRound)
-		if w.deadline.IsZero() {
+		if w.maxHoldEnd.IsZero() {
 			w.round.ctx, w.round.cancel = context.WithCancel(context.Background())
 		} else {
-			w.round.ctx, w.round.cancel = context.WithDeadline(context.Background(), w.deadline)
+			w.round.ctx, w.round.cancel = context.WithDeadline(context.Background(), w.maxHoldEnd)
 		}
 	}
 	w.round.inFlight++
@@ -313,5 +313,5 @@ func (w *watchdog) pastMaxHold() bool {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !w.deadline.IsZero() && !time.Now().Before(w.deadline)
+	return !w.maxHoldEnd.IsZero() && !time.Now().Before(w.maxHoldEnd)
 }

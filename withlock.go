@@ -81,7 +81,7 @@ func runUnder[G guard](ctx context.Context, g G, fn func(context.Context, G) err
 		err = join(err, joinLoss(lost, g.finish(ctx, returned)))
 		g.flushLog(ctx, err)
 	}()
-	err = fn(&section{Context: guarded, guard: g, outer: sectionOf(ctx)}, g)
+	err = fn(&sectionContext{Context: guarded, guard: g, outer: sectionOf(ctx)}, g)
 	returned = true
 	return err
 }
@@ -106,7 +106,7 @@ func (l *Lock) finish(ctx context.Context, returned bool) error {
 	switch {
 	case err == nil:
 		l.awaitCleanup(ctx)
-	case isGivenUp(err):
+	case isReleasedOrDetached(err):
 		return nil // fn may release or detach the lock
 	}
 	return err
@@ -122,27 +122,27 @@ func (l *Lock) finishBudget(ctx context.Context, returned bool) deadline.Budget 
 	return deadline.Budget{Cancel: ctx.Done(), Grace: finishGrace, Limit: limit}
 }
 
-// A section is the context of a critical section. It lets a nested acquisition
-// detect that it would wait for its own caller. Being both the context and its
-// value saves an allocation.
-type section struct {
+// A sectionContext is the context of a critical section. It lets a nested
+// acquisition detect that it would wait for its own caller. Being both the
+// context and its value saves an allocation.
+type sectionContext struct {
 	context.Context
 	guard guard
-	outer *section // the enclosing section, or nil
+	outer *sectionContext // the enclosing section, or nil
 }
 
 type sectionKey struct{}
 
 // Value implements [context.Context].
-func (s *section) Value(key any) any {
+func (s *sectionContext) Value(key any) any {
 	if key == (sectionKey{}) {
 		return s
 	}
 	return s.Context.Value(key)
 }
 
-func sectionOf(ctx context.Context) *section {
-	s, _ := ctx.Value(sectionKey{}).(*section)
+func sectionOf(ctx context.Context) *sectionContext {
+	s, _ := ctx.Value(sectionKey{}).(*sectionContext)
 	return s
 }
 

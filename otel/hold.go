@@ -20,12 +20,12 @@ const keptRenewals = 16
 type hold struct {
 	trace.Span
 	began    time.Time
-	renewals int       // so far
-	last     []renewal // oldest first
+	renewals int            // so far
+	last     []renewalEvent // oldest first
 }
 
-// A renewal is an attempt of the watchdog, or an extension.
-type renewal struct {
+// A renewalEvent is an attempt of the watchdog, or an extension.
+type renewalEvent struct {
 	at   time.Time
 	kind redislock.EventKind
 	left time.Duration
@@ -36,7 +36,7 @@ func (h *hold) note(e redislock.Event) {
 	if len(h.last) == keptRenewals {
 		h.last = slices.Delete(h.last, 0, 1)
 	}
-	h.last = append(h.last, renewal{time.Now(), e.Kind, e.Left, e.Err})
+	h.last = append(h.last, renewalEvent{time.Now(), e.Kind, e.Left, e.Err})
 	h.renewals++
 }
 
