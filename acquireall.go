@@ -209,7 +209,8 @@ func (s *setAcquisition) acquire(ctx context.Context) (err error) {
 		if lost == nil {
 			return nil
 		}
-		if losses++; losses == transport.MaxAttempts {
+		losses++
+		if losses == transport.MaxAttempts {
 			return lost // probably the TTL is too short for so many names
 		}
 	}

@@ -38,7 +38,8 @@ func (t *handleTable) Remove(l *Lock) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rec := t.records[l.spec.Token.Text]
-	if rec.handles = slices.DeleteFunc(rec.handles, func(h *Lock) bool { return h == l }); len(rec.handles) == 0 {
+	rec.handles = slices.DeleteFunc(rec.handles, func(h *Lock) bool { return h == l })
+	if len(rec.handles) == 0 {
 		delete(t.records, l.spec.Token.Text)
 	} else {
 		t.records[l.spec.Token.Text] = rec

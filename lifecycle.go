@@ -73,7 +73,8 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 
 	case on == onRelease && from != stateReleasing:
 		l.state, l.runsFn, moved = stateReleasing, false, true
-		if l.release = &l.firstRelease; l.release.done != nil {
+		l.release = &l.firstRelease
+		if l.release.done != nil {
 			l.release = new(release)
 		}
 		l.release.done = make(chan struct{})
@@ -82,7 +83,8 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		moved = l.term.Err() == nil && l.term.End(l.failed(opHold, ErrReleased))
 
 	case on == onResult:
-		switch l.release.err, moved = err, true; {
+		l.release.err, moved = err, true
+		switch {
 		case err == nil, errors.Is(err, ErrNotHeld):
 			l.state = stateEnded
 		case l.ownerless, !l.unanswered.at.IsZero():
@@ -134,8 +136,8 @@ func (l *Lock) valid() bool {
 	return l.state != statePending && l.state != stateEnded && l.term.Err() == nil
 }
 
-// releaseMayRun reports whether a release through l may take effect at any time.
-// l.mu must be held.
+// releaseMayRun reports whether a release through l may take effect at any
+// time. l.mu must be held.
 func (l *Lock) releaseMayRun() bool { return l.state == stateReleasing || l.state == stateUnconfirmed }
 
 // satisfies returns the result of a test that needs l.mu.
@@ -178,7 +180,9 @@ func (lk *Locker) loseAll(token string, why *lossError) {
 		l.mu.Lock()
 		l.lossLogged = l.lossLogged || logged
 		l.mu.Unlock()
-		logged = l.lose(why) || logged
+		if first := l.lose(why); first {
+			logged = true
+		}
 	}
 }
 
@@ -232,8 +236,9 @@ func (l *Lock) wakeWaiters() {
 	}
 }
 
-// wakeIfEnded wakes the waiters if l has already ended. Call it after registering l
-// as the holder of a local queue, which would have missed an earlier end.
+// wakeIfEnded wakes the waiters if l has already ended. Call it after
+// registering l as the holder of a local queue, which would have missed an
+// earlier end.
 func (l *Lock) wakeIfEnded() {
 	if l.term.Err() != nil {
 		l.wakeWaiters()

@@ -373,7 +373,8 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 		l.lose(errGone)
 		return true, ErrNotHeld
 	}
-	if !l.term.Extended(reply.Sent, ttl) || l.releaseBegun() {
+	extended := l.term.Extended(reply.Sent, ttl)
+	if !extended || l.releaseBegun() {
 		return true, l.checkExtendable() // it ended since the check above
 	}
 	return true, nil
@@ -406,7 +407,10 @@ func (l *Lock) checkExtendable() error {
 // A renewal or Extend that has had no reply may still set the lease to its TTL,
 // without the new holder knowing.
 func (l *Lock) Detach() string {
-	if l.isZero() || l.cause() != nil || !l.endUnreleased(onDetach, nil) {
+	if l.isZero() || l.cause() != nil {
+		return ""
+	}
+	if detached := l.endUnreleased(onDetach, nil); !detached {
 		return ""
 	}
 	return l.spec.Token.Text

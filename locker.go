@@ -86,6 +86,7 @@ func New(client Client, opts ...Option) *Locker {
 		panic(fmt.Sprintf("redislock: New(%T): the client is %s", client, err))
 	}
 	o := newOptions(opts)
+	o.clustered = d.Cluster != nil
 	lk := new(Locker)
 	hooks := cleanup.Hooks{
 		Started: lk.cleanupStarted, Undone: lk.cleanupReleased, Settled: lk.cleanupSettled,
@@ -96,7 +97,7 @@ func New(client Client, opts ...Option) *Locker {
 		Servers: []diagnose.Server{{Addr: addrOf(client), Client: client, Conn: single.Conn()}},
 		Cluster: d.Cluster, Config: o.config(), ReplicaTimeout: o.replicaTimeout,
 	}
-	lk.init(single, d.Cluster != nil, o)
+	lk.init(single, o)
 	if testhook.Created != nil {
 		testhook.Created(lk, 1)
 	}
@@ -163,7 +164,7 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	for i, s := range servers {
 		lk.deployment.Servers = append(lk.deployment.Servers, diagnose.Server{Addr: s.Addr, Client: clients[i], Conn: s.Conn})
 	}
-	lk.init(q, false, o)
+	lk.init(q, o)
 	lk.queues.Inboxes.UseQuorum(subscribers)
 	if testhook.Created != nil {
 		testhook.Created(lk, len(clients))
@@ -225,11 +226,11 @@ func newEngine(d transport.ClientInfo, client Client, o *options) transport.Engi
 }
 
 // init sets up the parts that are the same for every backend.
-func (lk *Locker) init(b backend.Backend, clustered bool, opts *options) {
-	lk.naming = protocol.Naming{Prefix: opts.prefix, Clustered: clustered}
+func (lk *Locker) init(b backend.Backend, opts *options) {
+	lk.naming = protocol.Naming{Prefix: opts.prefix, Clustered: opts.clustered}
 	lk.backend, lk.opts, lk.log = b, opts, opts.log
 	lk.fences = diagnose.NewFenceMeter(opts.fenceRetention, opts.log)
-	lk.queues.Poll, lk.queues.Clustered = opts.pollInterval, clustered
+	lk.queues.Poll, lk.queues.Clustered = opts.pollInterval, opts.clustered
 	lk.queues.Inboxes.Config = waitq.Config{
 		Prefix: opts.prefix, NodeFor: b.NodeFor, Received: lk.handlePush, Changed: lk.queues.Changed,
 		Warn: opts.log.Warn, Polling: opts.observer.polling, Log: opts.log,
@@ -295,7 +296,11 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 // On a quorum, Drain succeeds once a majority of the servers is clean. It then
 // waits up to a second for the others.
 func (lk *Locker) Drain(ctx context.Context) error {
-	if lk.pending.Drain(ctx) != nil || lk.backend.Drain(ctx) != nil {
+	err := lk.pending.Drain(ctx)
+	if err == nil {
+		err = lk.backend.Drain(ctx)
+	}
+	if err != nil {
 		return &Error{Op: opDrain, Key: lk.opts.prefix, Err: transport.ContextError(ctx)}
 	}
 	return nil
@@ -349,11 +354,16 @@ func (lk *Locker) cleanupSettled(t *cleanup.Task) {
 	}
 }
 
-// handlePush handles a message from an inbox: a grant, or a prompt to check Redis.
+// handlePush handles a message from an inbox: a grant, or a prompt to check
+// Redis.
 func (lk *Locker) handlePush(payload string) {
 	token, g, ok := waitq.ParseGrant(payload)
+	if !ok {
+		return
+	}
+	delivered := lk.queues.Pushed(token, g)
 	switch {
-	case !ok || lk.queues.Pushed(token, g):
+	case delivered:
 	case g.Fence > 0:
 		lk.backend.Pushed(token)
 	case g.Server == 0: // other prompts are for waiters only

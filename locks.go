@@ -99,8 +99,8 @@ func (ls *Locks) release(ctx context.Context, budget deadline.Budget) []error {
 	return errs
 }
 
-// isReleasedOrDetached reports whether err means that the holder has already released or
-// detached the lock.
+// isReleasedOrDetached reports whether err means that the holder has already
+// released or detached the lock.
 func isReleasedOrDetached(err error) bool {
 	return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached)
 }

@@ -148,7 +148,6 @@ type queuedEvent struct {
 	ctx     context.Context
 	event   *Event
 	source  *observation // nil if the event belongs to no handle
-	final   bool         // the event is the handle's final one
 	dropped int          // if nonzero, the entry stands for this many dropped events
 }
 
@@ -167,8 +166,10 @@ func (o *observer) handle(n queuedEvent) {
 	switch {
 	case n.dropped > 0:
 		o.log.Warn("redislock: events are missing here, since the observer is too slow", "events", n.dropped)
-	case n.source == nil || n.source.admit(n.final):
+	case n.source == nil:
 		o.emit(n.ctx, *n.event)
+	default:
+		n.source.deliver(n.ctx, n.event)
 	}
 }
 
@@ -330,12 +331,9 @@ func (o *observation) renewed(left time.Duration, err error) {
 
 // extended delivers an EventExtended.
 func (o *observation) extended(ctx context.Context, left time.Duration) {
-	if !o.admit(false) {
-		return
-	}
 	e := o.base
 	e.Kind, e.Left = EventExtended, left
-	o.observer.emit(ctx, e)
+	o.deliver(ctx, &e)
 }
 
 // ended records the final event, unless there already is one.
@@ -358,7 +356,7 @@ func (o *observation) ended(kind EventKind, err error) {
 // o.mu must be held.
 func (o *observation) queueEnd() {
 	if o.stage == stageHeld && o.end != nil && o.calls == 0 {
-		o.observer.Add(queuedEvent{ctx: o.ctx, event: o.end, source: o, final: true}, math.MaxInt)
+		o.observer.Add(queuedEvent{ctx: o.ctx, event: o.end, source: o}, math.MaxInt)
 	}
 }
 
@@ -383,21 +381,23 @@ func (o *observation) leaveRelease(ctx context.Context, began time.Time) {
 	o.calls--
 	ended := o.end != nil
 	o.mu.Unlock()
-	if ended && o.admit(true) {
+	if ended {
 		e := *o.end
 		e.Releasing = began
-		o.observer.emit(ctx, e)
+		o.deliver(ctx, &e)
 	}
 }
 
-// admit reports whether an event may be delivered now. After the final event,
-// none may.
-func (o *observation) admit(final bool) bool {
+// deliver emits e, unless it comes before EventAcquired has returned or after
+// the final event.
+func (o *observation) deliver(ctx context.Context, e *Event) {
 	o.mu.Lock()
-	defer o.mu.Unlock()
-	ok := o.stage == stageHeld
-	if ok && final {
+	inOrder := o.stage == stageHeld
+	if inOrder && o.end != nil && e.Kind == o.end.Kind {
 		o.stage = stageEnded
 	}
-	return ok
+	o.mu.Unlock()
+	if inOrder {
+		o.observer.emit(ctx, *e)
+	}
 }

@@ -42,6 +42,7 @@ type options struct {
 	replicas       int
 	replicaTimeout time.Duration
 	quorum         bool
+	clustered      bool
 	nodeTimeout    time.Duration // 0 derives it from the TTL
 
 	plain    acquireOptions // defaults of Acquire and its relatives

@@ -225,7 +225,8 @@ func (h *releaseHook) OnWrite() { (*Lock)(h).releaseSent() }
 func (l *Lock) releaseSent() {
 	var siblings []*Lock
 	l.mu.Lock()
-	if l.move(onSend, nil); l.state == stateReleasing {
+	l.move(onSend, nil)
+	if l.state == stateReleasing {
 		siblings = l.siblings
 	}
 	l.mu.Unlock()
@@ -256,10 +257,10 @@ func (l *Lock) endReleaseAttempt(ctx context.Context, a releaseAttempt, reply pr
 	return true, ErrNotHeld
 }
 
-// freedByEarlierAttempt reports whether to credit an earlier attempt, whose reply was
-// lost, with freeing a lock that this one did not find. It does unless Redis has
-// evidence to the contrary. A record of released tokens would remove all doubt,
-// but every release would pay for it.
+// freedByEarlierAttempt reports whether to credit an earlier attempt, whose
+// reply was lost, with freeing a lock that this one did not find. It does
+// unless Redis has evidence to the contrary. A record of released tokens would
+// remove all doubt, but every release would pay for it.
 func (l *Lock) freedByEarlierAttempt(reply protocol.ReleaseReply) bool {
 	return l.unanswered.inTime && !reply.Lost && !backend.TakenBefore(l.unanswered.at, reply, l.fence, l.spec.Keys.Shared)
 }

@@ -198,7 +198,8 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 		return
 	}
 	delay := w.nextDelay()
-	if r.inFlight--; err == nil || r.inFlight == 0 {
+	r.inFlight--
+	if err == nil || r.inFlight == 0 {
 		r.cancel()
 		w.round = nil
 		if !r.next.IsZero() {

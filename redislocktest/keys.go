@@ -51,7 +51,8 @@ func (s *fakeServer) observe(args []string) {
 			s.tokens[token] = origin{k.lock, s.ahead}
 		}
 	}
-	if s.untilSweep--; s.untilSweep <= 0 {
+	s.untilSweep--
+	if s.untilSweep <= 0 {
 		s.sweep()
 		s.untilSweep = max(minSweep, len(s.names))
 	}

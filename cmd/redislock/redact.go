@@ -31,19 +31,24 @@ var (
 func maskPassword(value string) string {
 	at := passwordParameter.FindStringIndex(value)
 	if at == nil {
-		return maskCredentials(value, false)
+		return maskCredentials(value)
 	}
 	kept, dropped := value[:at[1]], value[at[1]:]
-	return maskCredentials(kept+mask, strings.Contains(dropped, "@"))
+	if strings.Contains(dropped, "@") {
+		return maskTruncated(kept + mask)
+	}
+	return maskCredentials(kept + mask)
 }
 
-// maskCredentials masks the credentials of a URL in value. If value is
-// truncated, the @ that ends them may be missing.
-func maskCredentials(value string, truncated bool) string {
-	if truncated {
-		return strings.TrimSuffix(maskCredentials(value+"@", false), "@")
-	}
+// maskCredentials masks the credentials of a URL in value.
+func maskCredentials(value string) string {
 	return urlCredentials.ReplaceAllString(value, "${1}${2}"+mask+"@")
+}
+
+// maskTruncated is like maskCredentials for a value that may have been cut off
+// before the @ that ends them.
+func maskTruncated(value string) string {
+	return strings.TrimSuffix(maskCredentials(value+"@"), "@")
 }
 
 // maskQuoted masks the password in each value that message quotes. The library
@@ -52,7 +57,11 @@ func maskQuoted(message string) string {
 	return quotedValue.ReplaceAllStringFunc(message, func(match string) string {
 		quoted, truncated := strings.CutSuffix(match, "...")
 		end := len(quoted) - 1
-		return match[:1] + maskCredentials(maskPassword(match[1:end]), truncated) + match[end:]
+		maskRest := maskCredentials
+		if truncated {
+			maskRest = maskTruncated
+		}
+		return match[:1] + maskRest(maskPassword(match[1:end])) + match[end:]
 	})
 }
 

@@ -25,7 +25,8 @@ func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
 	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
 	c.mu.Lock()
 	c.releasing, c.kept, c.leased = true, a.Kept, a.TTL
-	if c.Update(); c.MayExist { // then no second release is needed
+	c.Update()
+	if c.MayExist { // then no second release is needed
 		args.Ticket = c.ticketText()
 	}
 	c.mu.Unlock()

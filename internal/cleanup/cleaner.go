@@ -19,7 +19,8 @@ import (
 // goroutines or timers.
 type Cleaner struct {
 	// Pending counts a task until Redis has answered a release that was sent
-	// after the task's Calls ended. Repeats for an Unanswered request do not count.
+	// after the task's Calls ended. Repeats for an Unanswered request do not
+	// count.
 	Pending Pending
 
 	conn  transport.Conn
@@ -132,7 +133,8 @@ func (c *Cleaner) takeDue(now time.Time) (attempts []attempt) {
 	for c.due.Len() > 0 && !c.due.First().Due().After(now) {
 		t := c.due.Pop()
 		calls := len(t.Calls)
-		if t.Update(); len(t.Calls) < calls {
+		t.Update()
+		if len(t.Calls) < calls {
 			t.restart(c.cfg, now)
 		}
 		if t.Clean() || t.lastAttempt != nil && t.expired(now) {
@@ -199,7 +201,8 @@ func (c *Cleaner) advance(a attempt, cleared bool, err error) {
 		c.retire(t)
 	default:
 		pause := min(t.pause, t.giveUp.Sub(now))
-		if t.pause = min(2*t.pause, RepeatPeriod); !cleared { // Redis may recover at any time
+		t.pause = min(2*t.pause, RepeatPeriod)
+		if !cleared { // Redis may recover at any time
 			pause = min(pause, AttemptTimeout)
 		}
 		c.schedule(t, now.Add(pause))

@@ -37,7 +37,8 @@ func (p *Pending) End(token string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := p.tokens[token]
-	if w.count--; w.count > 0 {
+	w.count--
+	if w.count > 0 {
 		p.tokens[token] = w
 		return
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// RepeatPeriod is how long a task repeats its release once it has been sent. It
-	// exceeds every default timeout of go-redis.
+	// RepeatPeriod is how long a task repeats its release once it has been
+	// sent. It exceeds every default timeout of go-redis.
 	RepeatPeriod = 15 * time.Second
 	// AttemptTimeout is how long an attempt may take before it is repeated.
 	AttemptTimeout = time.Second
@@ -75,8 +75,8 @@ func (t *Task) restart(cfg *protocol.Config, now time.Time) {
 	t.written.Store(false)
 }
 
-// expired starts the RepeatPeriod if an attempt has been sent, and reports whether the
-// series is over.
+// expired starts the RepeatPeriod if an attempt has been sent, and reports
+// whether the series is over.
 func (t *Task) expired(now time.Time) bool {
 	if !t.repeating && t.written.Load() {
 		t.giveUp, t.repeating = now.Add(RepeatPeriod), true

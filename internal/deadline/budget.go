@@ -22,7 +22,8 @@ func (b *Budget) Wait(done <-chan struct{}) bool {
 	default:
 	}
 	if b.start.IsZero() {
-		if b.start = time.Now(); b.Limit > 0 {
+		b.start = time.Now()
+		if b.Limit > 0 {
 			b.end = b.start.Add(b.Limit)
 		}
 	}

@@ -85,7 +85,8 @@ func (c *check) checkSlots(ctx context.Context) error {
 		for _, cmd := range cmds {
 			// Other refusals do not depend on the slot; checkCommands explains them.
 			if err := cmd.Err(); err != nil && (!isRefusal(err) || transport.HasState(err, "MOVED")) {
-				if failed++; first == nil {
+				failed++
+				if first == nil {
 					first = err
 				}
 			}

@@ -91,7 +91,8 @@ func (m *FenceMeter) Acquired(key string) {
 func (m *FenceMeter) endPeriod(now time.Duration) float64 {
 	projected := float64(m.added) * float64(m.retention) / float64(now-m.start)
 	m.start, m.added = now, 0
-	if m.streak++; projected <= maxSamples {
+	m.streak++
+	if projected <= maxSamples {
 		m.streak = 0
 	}
 	var reused float64

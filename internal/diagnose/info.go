@@ -41,7 +41,8 @@ func (p *primary) readInfo(ctx context.Context, args ...any) (info, error) {
 func (c *check) checkSettings(ctx context.Context) error {
 	const verify = "verify that maxmemory-policy is noeviction"
 	fields, err := c.readInfo(ctx)
-	if c.info = fields; fields["sentinel_masters"] != "" {
+	c.info = fields
+	if fields["sentinel_masters"] != "" {
 		return errors.New("the server is a sentinel, so use redis.NewFailoverClient")
 	}
 	switch policy, evicts := fields.evictionPolicy(); {

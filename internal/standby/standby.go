@@ -30,10 +30,11 @@ func NewHost(locker *redislock.Locker, name string, ttl time.Duration, opts []re
 	return &Host{Settings: access.SettingsOf(locker, name, ttl, opts), locker: locker, name: name}
 }
 
-// CheckCredentials finds out whether Redis accepts the credentials, unless that is known.
-// A request for the lock may not tell in time: it can wait for hours, and then
-// return the error of an outage. CheckCredentials returns only outages, since other errors
-// may concern its own request alone. It sends nothing if h is Invalid.
+// CheckCredentials finds out whether Redis accepts the credentials, unless that
+// is known. A request for the lock may not tell in time: it can wait for hours,
+// and then return the error of an outage. CheckCredentials returns only
+// outages, since other errors may concern its own request alone. It sends
+// nothing if h is Invalid.
 func (h *Host) CheckCredentials(ctx context.Context) error {
 	if h.authenticated || h.Invalid != nil {
 		return nil

@@ -57,8 +57,10 @@ func RetryAfter(ctx context.Context, err error, try func(unbatched bool) (stop b
 	}
 	var b Backoff
 	for n := first; n < MaxAttempts; n++ {
-		if n > 0 && !Sleep(ctx, b.Next()) {
-			break
+		if n > 0 {
+			if slept := Sleep(ctx, b.Next()); !slept {
+				break
+			}
 		}
 		var stop bool
 		stop, err = try(n == MaxAttempts-1 && MaybeCollateral(err))

@@ -17,8 +17,8 @@ type Class uint8
 const (
 	// MayHaveRun: the request may have run, or may still.
 	MayHaveRun Class = 1 << iota
-	// MayRunLater: the request may run at any later time, because the server was not
-	// seen to close its connection.
+	// MayRunLater: the request may run at any later time, because the server
+	// was not seen to close its connection.
 	MayRunLater
 	// Transient: a prompt retry may succeed.
 	Transient

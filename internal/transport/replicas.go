@@ -145,7 +145,8 @@ func (rp *replication) replay(ctx context.Context, c *cluster, batch []*Call, cm
 			continue
 		}
 		primary, err := c.topology.MasterForKey(ctx, fmt.Sprintf("%s", cmd.writes.last[firstKey]))
-		if cmd.err = err; err == nil {
+		cmd.err = err
+		if err == nil {
 			byPrimary[primary] = append(byPrimary[primary], i)
 		}
 	}
