@@ -107,9 +107,10 @@ func TestBacklogOfASlowHolderIsNoOverload(t *testing.T) {
 	var backlog []*Waiter
 	for range 20 {
 		backlog = append(backlog, q.addUntil(time.Second))
+		q.now = q.now.Add(50 * time.Millisecond)
 	}
-	q.now = q.now.Add(time.Second)
 	for i, w := range backlog {
+		q.now = w.Deadline // the backlog drains no faster than it grew
 		q.remove(w, Exit{Held: i%2 == 0, Own: true})
 	}
 	require.False(t, q.load.overloaded(q.now))

@@ -1,6 +1,9 @@
 package waitq
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A Queue holds the local waiters for one name in order of arrival.
 //
@@ -50,6 +53,7 @@ const localWait = 25 * time.Millisecond
 func (q *Queue) join(w *Waiter, now time.Time) {
 	w.queue, w.joined, w.state, w.clockJumps = q, now, parked, w.currentJumps()
 	q.waiters.add(w)
+	q.moved = cmp.Or(q.moved, now)
 	switch {
 	case q.head == nil:
 		q.promote(w, now)

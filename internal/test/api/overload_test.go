@@ -65,6 +65,7 @@ type openLoad struct {
 	cycles         int           // for which calls arrive
 	jitter         bool          // sections are exponentially distributed
 	even           bool          // calls arrive at fixed intervals, at each process in turn
+	unequal        bool          // the nth process gets 1/n of the first one's calls
 	stallAt, stall time.Duration // one holder, at this time, takes this long
 }
 
@@ -109,7 +110,7 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 			o, lk, section := &outcome{arrived: time.Since(began)}, lockers[i%l.processes], l.section
 			pause := float64(cycle) / l.factor / float64(l.mode.capacity)
 			if !l.even {
-				lk, pause = lockers[random.IntN(l.processes)], pause*random.ExpFloat64()
+				lk, pause = lockers[l.pickProcess(random)], pause*random.ExpFloat64()
 			}
 			if l.jitter {
 				section = time.Duration(random.ExpFloat64() * float64(section))
@@ -133,6 +134,14 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 		r.RequireFree("a")
 	})
 	return outcomes
+}
+
+func (l openLoad) pickProcess(random *rand.Rand) int {
+	for {
+		if i := random.IntN(l.processes); !l.unequal || random.IntN(i+1) == 0 {
+			return i
+		}
+	}
 }
 
 func always(limit time.Duration) func(int) time.Duration {
@@ -243,7 +252,7 @@ func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
 func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
 	const warmUp, cycles = 200, 400
 	for name, mode := range lockModes {
-		for _, l := range []openLoad{{processes: 8}, {processes: 32}, {processes: 32, even: true}} {
+		for _, l := range []openLoad{{processes: 8}, {processes: 32, unequal: true}, {processes: 32, even: true}} {
 			t.Run(fmt.Sprint(name, ", ", l.processes, ", even ", l.even), func(t *testing.T) {
 				l.mode, l.factor, l.rtt, l.section, l.cycles = mode, 2, time.Millisecond, 50*time.Millisecond, cycles
 				completed := countOutcomes(l.run(t, limitedCalls["deadline"], always(4*l.section)), func(o *outcome) bool {
@@ -264,7 +273,7 @@ func TestOneSlowHolderIsNoOverload(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", ", processes), func(t *testing.T) {
 				l := openLoad{
 					mode: mode, processes: processes, factor: 0.5, rtt: time.Millisecond, section: 19 * time.Millisecond,
-					cycles: 500, stallAt: time.Second / 2, stall: 5 * time.Second,
+					unequal: true, cycles: 500, stallAt: time.Second / 2, stall: 5 * time.Second,
 				}
 				outcomes := slices.DeleteFunc(l.run(t, limitedCalls["deadline"], always(limit)), func(o *outcome) bool {
 					return o.arrived+limit < l.stallAt+l.stall || o.arrived > l.stallAt+l.stall+limit
