@@ -294,11 +294,13 @@ func (c *checker) completed() {
 }
 
 // finished records whether a served call had time for its work after the lock.
-func (c *checker) finished(inTime bool) {
+// While a queue is still growing, calls are served ever later although none has
+// missed yet. No Locker can see that, so those of the warm-up do not count.
+func (c *checker) finished(arrived time.Time, inTime bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.world.ctx.Err() != nil || time.Since(c.world.began) < c.world.plan.warmUp():
+	case c.world.ctx.Err() != nil || arrived.Sub(c.world.began) < c.world.plan.warmUp():
 	case inTime:
 		c.inTime++
 	default:

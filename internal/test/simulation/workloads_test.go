@@ -45,14 +45,14 @@ func (w *worker) runArrivals() {
 			if withWait {
 				ctx, r.wait = w.ctx, w.plan.Timeout
 			}
-			served := false
+			arrived, served := time.Now(), false
 			w.withLock(ctx, r, func(ctx context.Context) {
 				if served = true; sleep(ctx, w.plan.Hold) {
 					w.checker.completed()
 				}
 			})
 			if served && !withWait {
-				w.checker.finished(sleep(ctx, w.plan.After))
+				w.checker.finished(arrived, sleep(ctx, w.plan.After))
 			}
 		})
 	}
