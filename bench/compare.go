@@ -13,8 +13,8 @@ import (
 
 // Many short rounds cancel out more noise than a few long ones.
 const (
-	compareRounds = 11
-	compareWindow = 350 * time.Millisecond
+	compareRounds   = 11
+	compareDuration = 350 * time.Millisecond
 )
 
 // buildAgainst builds the program in the current directory against another

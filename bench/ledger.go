@@ -6,10 +6,11 @@ import (
 	"unsafe"
 )
 
-// A ledger is memory shared by the runner and its workers. It gives them a
-// common window and checks mutual exclusion without clocks or system calls.
+// A ledger is memory shared by the runner and its workers. It tells them when
+// the measurement runs, and checks mutual exclusion without clocks or system
+// calls.
 type ledger struct {
-	opened, closed atomic.Bool // the measurement window
+	opened, closed atomic.Bool // the start and end of the measurement
 	holders        atomic.Int64
 	overlaps       atomic.Int64
 }

@@ -18,7 +18,7 @@ type load struct {
 
 	mu      sync.Mutex
 	result  result
-	total   int         // sections, including those outside the window
+	total   int         // sections, including those outside the measurement
 	waiting []time.Time // start of each goroutine's current wait, if any
 }
 

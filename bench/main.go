@@ -14,6 +14,7 @@ import (
 	"maps"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,8 +25,8 @@ import (
 type config struct {
 	scenarios, adapters []string
 	rounds              int
-	window              time.Duration
-	base                string
+	duration            time.Duration
+	base, chart         string
 }
 
 func main() {
@@ -65,8 +66,9 @@ func (c *config) flags(handling flag.ErrorHandling) *flag.FlagSet {
 	list(&c.scenarios, "scenario", ids)
 	list(&c.adapters, "adapters", slices.Sorted(maps.Keys(adapters)))
 	flags.IntVar(&c.rounds, "rounds", 0, "measurements per row (default depends on the scenario)")
-	flags.DurationVar(&c.window, "duration", 0, "length of a measurement (default depends on the scenario)")
+	flags.DurationVar(&c.duration, "duration", 0, "length of a measurement (default depends on the scenario)")
 	flags.StringVar(&c.base, "base", "", "compare with the checkout of redislock in `dir` instead of with other libraries")
+	flags.StringVar(&c.chart, "chart", "", "also draw the waits of "+chartScenario+" in `file`, which ends in "+strings.Join(chartFormats, " or "))
 	return flags
 }
 
@@ -75,12 +77,12 @@ func (c config) selection() ([]scenario, error) {
 	if c.rounds < 0 {
 		return nil, errors.New("-rounds must not be negative")
 	}
-	if c.window < 0 || c.window > ttl/2 {
+	if c.duration < 0 || c.duration > ttl/2 {
 		return nil, fmt.Errorf("-duration must be between 0 and %v", ttl/2)
 	}
 	comparing := c.base != ""
 	if comparing {
-		c.window = cmp.Or(c.window, compareWindow)
+		c.duration = cmp.Or(c.duration, compareDuration)
 		if c.adapters == nil {
 			c.adapters = []string{"redislock", "redislock-withlock"}
 		}
@@ -97,7 +99,7 @@ func (c config) selection() ([]scenario, error) {
 				return nil, fmt.Errorf("-base compares speed, which %s does not measure", sc.id)
 			}
 			if c.adapters == nil || slices.Contains(c.adapters, s.Adapter) {
-				s.Window = cmp.Or(c.window, s.Window)
+				s.Duration = cmp.Or(c.duration, s.Duration)
 				rows = append(rows, s)
 			}
 		}
@@ -111,7 +113,23 @@ func (c config) selection() ([]scenario, error) {
 	if len(selected) == 0 {
 		return nil, errors.New("no rows match -adapters")
 	}
-	return selected, nil
+	return selected, c.checkChart(selected)
+}
+
+// checkChart rejects a chart that could not be drawn, before a long run begins.
+func (c config) checkChart(selected []scenario) error {
+	switch {
+	case c.chart == "":
+		return nil
+	case c.base != "":
+		return errors.New("-chart cannot be combined with -base")
+	case !slices.Contains(chartFormats, filepath.Ext(c.chart)):
+		return fmt.Errorf("-chart must end in %s", strings.Join(chartFormats, " or "))
+	case !slices.ContainsFunc(selected, func(sc scenario) bool { return sc.id == chartScenario }):
+		return fmt.Errorf("-chart needs the scenario %s", chartScenario)
+	}
+	_, err := os.Stat(filepath.Dir(c.chart))
+	return err
 }
 
 func run(ctx context.Context, c config, w io.Writer) error {
@@ -124,6 +142,7 @@ func run(ctx context.Context, c config, w io.Writer) error {
 		return err
 	}
 	defer r.close()
+	r.chart = c.chart
 	if err := r.printEnvironment(ctx, w); err != nil {
 		return err
 	}

@@ -47,12 +47,12 @@ func testRunner(t *testing.T) *runner {
 	return r
 }
 
-// eventually calls try with longer and longer windows until it succeeds, which
-// is quick on an idle machine and reliable on a busy one.
-func eventually(t *testing.T, try func(window time.Duration) bool) {
+// eventually calls try with longer and longer durations until it succeeds,
+// which is quick on an idle machine and reliable on a busy one.
+func eventually(t *testing.T, try func(duration time.Duration) bool) {
 	t.Helper()
-	for window := 50 * time.Millisecond; !try(window); window *= 3 {
-		require.Less(t, window, 4*time.Second, "condition not met")
+	for duration := 50 * time.Millisecond; !try(duration); duration *= 3 {
+		require.Less(t, duration, 4*time.Second, "condition not met")
 	}
 }
 
@@ -61,10 +61,10 @@ func TestEveryScenarioFillsItsColumns(t *testing.T) {
 	for _, sc := range scenarios {
 		t.Run(sc.id, func(t *testing.T) {
 			sc.rounds, sc.rows = 1, []spec{sc.rows[0], sc.rows[len(sc.rows)-1]}
-			eventually(t, func(window time.Duration) bool {
+			eventually(t, func(duration time.Duration) bool {
 				for i := range sc.rows {
 					s := &sc.rows[i]
-					s.WarmUp, s.Window = 0, window
+					s.WarmUp, s.Duration = 0, duration
 					s.Processes, s.Count = min(s.Processes, 2), min(s.Count, 20)
 				}
 				var out strings.Builder
@@ -84,8 +84,8 @@ func TestFaultyLocksAreExposed(t *testing.T) {
 		"test-fail":    func(sample, error) bool { return strings.Contains(strings.Join(r.warnings, ""), "injected") },
 	} {
 		t.Run(id, func(t *testing.T) {
-			eventually(t, func(window time.Duration) bool {
-				s := spec{Processes: 2, Contended: true, Hold: 5 * time.Millisecond, Pause: time.Millisecond, Window: window}
+			eventually(t, func(duration time.Duration) bool {
+				s := spec{Processes: 2, Contended: true, Hold: 5 * time.Millisecond, Pause: time.Millisecond, Duration: duration}
 				return exposed(r.measure(t.Context(), r.self, s.rows(id)[0]))
 			})
 		})
@@ -114,8 +114,8 @@ func TestAdaptersAreMeasuredAlike(t *testing.T) {
 			for log.Text() != "+OK" {
 				require.True(t, log.Scan())
 			}
-			eventually(t, func(window time.Duration) bool {
-				s := spec{Network: network{Min: delay, Max: delay}, Processes: 2, Contended: true, Window: 2 * window}
+			eventually(t, func(duration time.Duration) bool {
+				s := spec{Network: network{Min: delay, Max: delay}, Processes: 2, Contended: true, Duration: 2 * duration}
 				if id == "redislock-shared" {
 					s.Limit = s.Processes
 				}
@@ -163,6 +163,10 @@ func TestBadFlags(t *testing.T) {
 		"-rounds -1":                       "-rounds",
 		"-duration 1h":                     "-duration",
 		"-scenario quorum -adapters bsm":   "no rows",
+		"-chart wait.txt":                  ".svg or .png",
+		"-chart wait.svg -scenario hot":    "needs the scenario",
+		"-chart wait.svg -base ..":         "cannot be combined",
+		"-chart missing/wait.svg":          "missing",
 		"-scenario fence -base ..":         "compares speed",
 		"-scenario hot,semaphore -base ..": "semaphore has no rows",
 	} {

@@ -59,6 +59,9 @@ func (r *runner) report(ctx context.Context, w io.Writer, selected []scenario) e
 			printRow(w, label(sc.rows[i]), cells...)
 		}
 		r.printWarnings(w)
+		if err == nil && r.chart != "" && sc.id == chartScenario {
+			errs = append(errs, writeChart(r.chart, sc, all))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -20,6 +20,7 @@ var errOverlap = errors.New("mutual exclusion violated")
 type runner struct {
 	self     string // this executable
 	dir      string // for temporary files
+	chart    string // path of the chart to draw, if any
 	servers  []*server
 	warnings []string // failed calls that the report has yet to mention
 }
@@ -79,7 +80,7 @@ func (r *runner) interleave(ctx context.Context, trials []trial, rounds int) ([]
 
 // measure runs s in new processes on empty servers.
 func (r *runner) measure(ctx context.Context, binary string, s spec) (_ sample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, s.WarmUp+s.Window+time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, s.WarmUp+s.Duration+time.Minute)
 	defer cancel()
 	defer func() {
 		if err != nil && ctx.Err() != nil { // explains why the workers died
@@ -147,8 +148,8 @@ func (r *runner) measure(ctx context.Context, binary string, s spec) (_ sample, 
 	return m, nil
 }
 
-// observe opens the window after the warm-up and returns the servers' usage
-// during the window, and its actual length.
+// observe starts the measurement after the warm-up. It returns the servers'
+// usage during the measurement, and its actual length.
 func observe(ctx context.Context, s spec, shared *ledger, admins []*redis.Client) (usage, time.Duration, error) {
 	readAfter := func(d time.Duration) (usage, error) {
 		if err := sleep(ctx, d); err != nil {
@@ -162,7 +163,7 @@ func observe(ctx context.Context, s spec, shared *ledger, admins []*redis.Client
 	}
 	start := time.Now()
 	shared.opened.Store(true)
-	after, err := readAfter(s.Window)
+	after, err := readAfter(s.Duration)
 	shared.closed.Store(true)
 	return usage{
 		commands:    after.commands - before.commands,

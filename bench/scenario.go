@@ -25,16 +25,16 @@ var (
 )
 
 var scenarios = []scenario{
-	hotName("network-hot", "One hot name, 8 processes, network", contended(lan, 8, 8)),
+	hotName(chartScenario, "One hot name, 8 processes, network", contended(lan, 8, 8)),
 	freeNames("network-serial", "One free name, network", free(lan, 1)),
 	freeNames("network-parallel", "64 free names, network", free(lan, 64)),
 	overload("overload", "Overload with work after the lock, network", spec{
 		Rate: 600, Timeout: 300 * time.Millisecond, Hold: 5 * time.Millisecond, After: 30 * time.Millisecond,
-		WarmUp: 2 * time.Second, Window: 2 * time.Second,
+		WarmUp: 2 * time.Second, Duration: 2 * time.Second,
 	}, 1, 8, 32),
 	overload("overload-long", "Overload with long sections, network", spec{
 		Rate: 40, Timeout: 200 * time.Millisecond, Hold: 50 * time.Millisecond,
-		WarmUp: 10 * time.Second, Window: 5 * time.Second,
+		WarmUp: 10 * time.Second, Duration: 5 * time.Second,
 	}, 8, 32),
 	sets("sets", "Free sets, network", "One goroutine", free(lan, 1), freeColumns),
 	sets("sets-hot", "Contended sets, network", "Each of 8 processes", contended(lan, 8, 1), contendedColumns),
@@ -62,13 +62,13 @@ var scenarios = []scenario{
 }
 
 func free(n network, goroutines int) spec {
-	return spec{Network: n, Goroutines: goroutines, WarmUp: 80 * time.Millisecond, Window: 300 * time.Millisecond}
+	return spec{Network: n, Goroutines: goroutines, WarmUp: 80 * time.Millisecond, Duration: 300 * time.Millisecond}
 }
 
 func contended(n network, processes, goroutines int) spec {
 	return spec{
 		Network: n, Processes: processes, Goroutines: goroutines, Contended: true,
-		WarmUp: 150 * time.Millisecond, Window: time.Second,
+		WarmUp: 150 * time.Millisecond, Duration: time.Second,
 	}
 }
 

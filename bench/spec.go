@@ -28,7 +28,7 @@ type spec struct {
 	After   time.Duration // work that follows a section
 	Timeout time.Duration // limit on a wait, its section and the work after it
 
-	WarmUp, Window time.Duration
+	WarmUp, Duration time.Duration
 
 	// The runner sets the remaining fields.
 	Addrs   []string
