@@ -122,8 +122,8 @@ func New(client Client, opts ...Option) *Locker {
 //     majority is possible. If the result depends on unresponsive servers, the
 //     error names them instead, and Acquire waits for them.
 //   - Waiters are served in order and woken by the release. Those without channel
-//     permissions poll, as do older versions of this package. To give them a
-//     chance, a name that stays contended is briefly left free now and then.
+//     permissions poll. To give them a chance, a name that stays contended is
+//     briefly left free now and then.
 //   - A renewal or Extend succeeds if a majority still holds the token, and then
 //     retakes servers that have lost it. A lost majority is never restored.
 //   - [WithShared] is supported, and [WithLimit] is not.
