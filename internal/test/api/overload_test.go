@@ -14,6 +14,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -67,6 +68,7 @@ type openLoad struct {
 	even           bool          // calls arrive at fixed intervals, at each process in turn
 	unequal        bool          // the nth process gets 1/n of the first one's calls
 	stallAt, stall time.Duration // one holder, at this time, takes this long
+	long           bool          // a further variant, which only long runs include
 }
 
 // An outcome is what became of one call.
@@ -79,6 +81,9 @@ type outcome struct {
 
 // run offers the load, and returns the outcomes in order of arrival.
 func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) time.Duration) (outcomes []*outcome) {
+	if l.long {
+		redisserver.Long(t)
+	}
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.SetRTT(l.rtt)
 		if l.script > 0 {
@@ -162,13 +167,13 @@ func isCompleted(o *outcome) bool { return o.completed }
 func TestOverloadKeepsThroughput(t *testing.T) {
 	const ms = time.Millisecond
 	for _, l := range []openLoad{
-		{processes: 1, factor: 2, rtt: 5 * ms, section: 2 * ms},
-		{processes: 1, factor: 20, rtt: 5 * ms, section: 2 * ms},
-		{processes: 8, factor: 2, rtt: 5 * ms, section: 2 * ms},
+		{processes: 1, factor: 2, rtt: 5 * ms, section: 2 * ms, long: true},
+		{processes: 1, factor: 20, rtt: 5 * ms, section: 2 * ms, long: true},
+		{processes: 8, factor: 2, rtt: 5 * ms, section: 2 * ms, long: true},
 		{processes: 8, factor: 20, rtt: 5 * ms, section: 2 * ms},
 		{processes: 1, factor: 2, rtt: 1 * ms, section: 20 * ms}, // the deadline falls inside the section
 		{processes: 1, factor: 7, rtt: 5 * ms, section: 5 * ms, jitter: true},
-		{processes: 8, factor: 7, rtt: 5 * ms, section: 5 * ms, jitter: true},
+		{processes: 8, factor: 7, rtt: 5 * ms, section: 5 * ms, jitter: true, long: true},
 	} {
 		l.mode, l.cycles = mutexMode, 400
 		t.Run(fmt.Sprintf("%d processes, %vx, %v sections", l.processes, l.factor, l.section), func(t *testing.T) {
@@ -216,6 +221,7 @@ func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
 		for _, processes := range []int{1, 8} {
 			t.Run(fmt.Sprint(name, ", ", processes), func(t *testing.T) {
 				l := openLoad{mode: mode, processes: processes, factor: 3.5, rtt: time.Millisecond, section: section, cycles: 500}
+				l.long = processes == 1 && name != "mutex"
 				outcomes := l.run(t, limitedCalls["deadline"], always(limit))
 				served := countOutcomes(outcomes, func(o *outcome) bool { return o.served })
 				finished := countOutcomes(outcomes, func(o *outcome) bool { return o.completed && o.waited+section+after < limit })
@@ -252,8 +258,10 @@ func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
 func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
 	const warmUp, cycles = 200, 400
 	for name, mode := range lockModes {
-		for _, l := range []openLoad{{processes: 8}, {processes: 32, unequal: true}, {processes: 32, even: true}} {
-			t.Run(fmt.Sprint(name, ", ", l.processes, ", even ", l.even), func(t *testing.T) {
+		for _, l := range []openLoad{
+			{processes: 32, unequal: true}, {processes: 8, long: true}, {processes: 32, long: true}, {processes: 32, even: true, long: true},
+		} {
+			t.Run(fmt.Sprintf("%s, %d, unequal %t, even %t", name, l.processes, l.unequal, l.even), func(t *testing.T) {
 				l.mode, l.factor, l.rtt, l.section, l.cycles = mode, 2, time.Millisecond, 50*time.Millisecond, cycles
 				completed := countOutcomes(l.run(t, limitedCalls["deadline"], always(4*l.section)), func(o *outcome) bool {
 					return o.completed && o.arrived > warmUp*(l.rtt+l.section)
@@ -274,6 +282,7 @@ func TestOneSlowHolderIsNoOverload(t *testing.T) {
 				l := openLoad{
 					mode: mode, processes: processes, factor: 0.5, rtt: time.Millisecond, section: 19 * time.Millisecond,
 					unequal: true, cycles: 500, stallAt: time.Second / 2, stall: 5 * time.Second,
+					long: processes == 1 && name != "mutex",
 				}
 				outcomes := slices.DeleteFunc(l.run(t, limitedCalls["deadline"], always(limit)), func(o *outcome) bool {
 					return o.arrived+limit < l.stallAt+l.stall || o.arrived > l.stallAt+l.stall+limit
@@ -301,6 +310,7 @@ func TestOverloadServesPatientCalls(t *testing.T) {
 		for name, mode := range lockModes {
 			t.Run(kind+", "+name, func(t *testing.T) {
 				l := openLoad{mode: mode, processes: 2, factor: 4, rtt: time.Millisecond, section: 10 * time.Millisecond, cycles: 250}
+				l.long = kind != "deadline" && name != "mutex"
 				outcomes := l.run(t, call, func(arrival int) time.Duration {
 					if arrival%20 == 0 {
 						return 10 * short
