@@ -1,0 +1,146 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/transport"
+)
+
+func TestUncontendedLockCostsTwoRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.locker()
+		require.NoError(t, r.acquireWith(lk, "a", time.Minute).Release(t.Context())) // loads the scripts
+		trips := r.RecordTrips()
+		lock, err := lk.Acquire(t.Context(), "a", time.Minute)
+		require.NoError(t, err)
+		synctest.Wait()
+		require.Zero(t, r.subscribers())
+		require.NoError(t, lock.Release(t.Context()))
+		time.Sleep(time.Minute)
+		require.Equal(t, []int{1, 1}, trips.Sizes())
+	})
+}
+
+// Release the lock at each step between the waiter's first attempt and the
+// confirmation of its ticket. No step may leave the waiter to its next poll.
+func TestReleaseRacingEnqueueIsNotMissed(t *testing.T) {
+	const rtt = 4 * time.Millisecond
+	for after := time.Duration(0); after < 10*rtt; after += rtt / 4 {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			holder := r.acquireWith(r.lockerOn(r.Admin), "a", time.Hour)
+			r.SetRTT(rtt)
+			waiter := waitFor(t.Context(), r.locker(), "a", time.Hour)
+			time.Sleep(after)
+			require.NoError(t, holder.Release(t.Context()))
+			released := time.Now()
+			got := <-waiter
+			require.NoError(t, got.err)
+			require.LessOrEqual(t, got.at.Sub(released), 8*rtt, "released after %s", after)
+			require.NoError(t, got.lock.Release(t.Context()))
+			time.Sleep(time.Second)
+			r.RequireFree("a")
+		})
+	}
+}
+
+// If the reply to a handoff is lost, the retried release must not disturb the
+// new holder or issue a second fence.
+func TestRetriedReleaseHandsOffOnce(t *testing.T) {
+	for _, kind := range []memnet.Kind{memnet.LoseReply, memnet.CutReply, memnet.CutRequest} {
+		for _, local := range []bool{false, true} {
+			t.Run(fmt.Sprint(kind, " local ", local), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					lk := r.locker()
+					holder := r.acquireWith(lk, "a", time.Hour)
+					if !local {
+						lk = r.lockerOn(r.Connect())
+					}
+					waiter := waitFor(t.Context(), lk, "a", time.Hour)
+					time.Sleep(time.Second)
+					r.Net.Fail(opRelease, kind, 1)
+					require.NoError(t, holder.Release(t.Context()))
+					released := time.Now()
+					got := <-waiter
+					require.NoError(t, got.err)
+					require.LessOrEqual(t, got.at.Sub(released), transport.MaxBackoff)
+					time.Sleep(time.Minute)
+					require.Equal(t, got.lock.Token(), r.Value("lock:a"))
+					require.Equal(t, fmt.Sprint(got.lock.Fence()), r.Value("{lock:a}:fence"))
+					require.Greater(t, got.lock.Fence(), holder.Fence())
+				})
+			})
+		}
+	}
+}
+
+// The first of two waiters is canceled at each step of a handoff to it.
+func TestCancelRacingHandoffServesNextWaiter(t *testing.T) {
+	const rtt = 4 * time.Millisecond
+	for name, process := range map[string]struct{ first, second int }{
+		"one process": {0, 0}, "two processes": {1, 1}, "three processes": {1, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			outcomes := make(map[bool]int)
+			for lag := -2 * rtt; lag < 6*rtt; lag += rtt / 2 {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					r.SetRTT(rtt)
+					lockers := []*redislock.Locker{r.locker(), r.lockerOn(r.Connect()), r.lockerOn(r.Connect())}
+					holder := r.acquireWith(lockers[0], "a", time.Hour)
+					ctx, cancel := context.WithCancel(t.Context())
+					first := waitFor(ctx, lockers[process.first], "a", time.Hour)
+					time.Sleep(time.Second)
+					second := waitFor(t.Context(), lockers[process.second], "a", time.Hour)
+					time.AfterFunc(5*time.Second+lag, cancel)
+					time.Sleep(5 * time.Second)
+
+					released := time.Now()
+					require.NoError(t, holder.Release(t.Context()))
+					got := <-first
+					if outcomes[got.err == nil]++; got.err == nil {
+						require.NoError(t, got.lock.Release(t.Context()))
+					} else {
+						require.ErrorIs(t, got.err, context.Canceled)
+					}
+					got = <-second
+					require.NoError(t, got.err)
+					require.Less(t, got.at.Sub(released), 100*time.Millisecond, "canceled after %s", lag)
+					require.NoError(t, got.lock.Release(t.Context()))
+					time.Sleep(time.Second)
+					r.RequireFree("a")
+					require.Zero(t, r.QueueLen("a"))
+				})
+			}
+			require.Len(t, outcomes, 2, "each side should win some races")
+		})
+	}
+}
+
+func TestHandoffKeepsWaitersChoiceOfWatchdog(t *testing.T) {
+	for _, local := range []bool{false, true} {
+		for _, renewed := range []bool{false, true} {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				watchdog := map[bool]redislock.AcquireOption{true: redislock.WithWatchdog(), false: redislock.WithoutWatchdog()}
+				lk := r.locker()
+				holder := r.acquireWith(lk, "a", time.Hour, watchdog[!renewed])
+				if !local {
+					lk = r.lockerOn(r.Connect())
+				}
+				waiter := waitFor(t.Context(), lk, "a", time.Second, watchdog[renewed])
+				time.Sleep(time.Second)
+				require.NoError(t, holder.Release(t.Context()))
+				got := <-waiter
+				require.NoError(t, got.err)
+				time.Sleep(3 * time.Second)
+				require.Equal(t, renewed, got.lock.Release(t.Context()) == nil, "local: %t", local)
+			})
+		}
+	}
+}
