@@ -57,7 +57,7 @@ func TestServerCheckCoversEveryPrimary(t *testing.T) {
 		}
 		assert.Empty(t, s.keys(t))
 		for _, server := range s.primaries {
-			assert.True(t, eventually(soon, func() bool {
+			assert.True(t, eventually(func() bool {
 				return len(server.Do(t, "PUBSUB", "CHANNELS", "lock:*").([]any)) == 0
 			}), "a subscription remains")
 		}
@@ -102,7 +102,7 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 			}
 		})
 	}
-	assert.True(t, eventually(soon, func() bool { return len(s.keys(t)) == 0 }), "keys remain")
+	assert.True(t, eventually(func() bool { return len(s.keys(t)) == 0 }), "keys remain")
 }
 
 func TestServerCheckReportsUnfitServer(t *testing.T) {

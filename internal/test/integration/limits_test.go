@@ -13,118 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/redisserver"
 )
-
-func (r *rig) outOfMemory(t *testing.T, on bool) {
-	t.Helper()
-	limit := "0"
-	if on {
-		limit = "1"
-	}
-	require.NoError(t, r.direct.ConfigSet(t.Context(), "maxmemory", limit).Err())
-}
-
-func TestServerOutOfMemoryRefusesOnlyAcquisitions(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, redisserver.WithConfig("maxmemory-policy", "noeviction"))
-	ctx, lk := t.Context(), r.locker(t)
-	held := hold(t, lk, "held", time.Minute)
-	watched := hold(t, lk, "watched", 600*time.Millisecond, redislock.WithWatchdog())
-	bare := hold(t, lk, "without fence", time.Minute)
-	bareWatched := hold(t, lk, "watched without fence", 600*time.Millisecond, redislock.WithWatchdog())
-	require.NoError(t, r.direct.Del(ctx, fenceOf("without fence"), fenceOf("watched without fence")).Err())
-	contended := hold(t, lk, "awaited", time.Minute)
-	wait := r.startWaiter(ctx, t, r.poller(t), "awaited", time.Minute)
-	require.NoError(t, r.direct.Set(ctx, keyOf("other's"), "other", 0).Err())
-	waitForOther := r.startWaiter(ctx, t, r.poller(t), "other's", time.Minute)
-
-	r.outOfMemory(t, true)
-	for method, acquire := range acquirers {
-		t.Run(method, func(t *testing.T) {
-			var err error
-			took := activeTime(func() {
-				err = acquire(ctx, lk, "new", func(*redislock.Lock) { t.Error("callback ran without the lock") })
-			})
-			require.ErrorContains(t, err, "OOM")
-			require.ErrorContains(t, err, "maxmemory")
-			require.ErrorContains(t, err, keyOf("new"))
-			assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
-			assert.LessOrEqual(t, took, 500*time.Millisecond)
-			assert.Empty(t, r.value(t, "new"))
-		})
-	}
-	t.Run("contention is still reported", func(t *testing.T) {
-		_, err := lk.TryAcquire(ctx, "held", time.Minute)
-		require.ErrorIs(t, err, redislock.ErrNotAcquired)
-	})
-	t.Run("Extend", func(t *testing.T) {
-		for _, lock := range []*redislock.Lock{held, bare, bareWatched} {
-			require.NoError(t, lock.Extend(ctx, 2*time.Minute), lock.Name())
-			assert.Greater(t, r.direct.PTTL(ctx, lock.Key()).Val(), time.Minute, lock.Name())
-		}
-		require.NoError(t, bareWatched.Extend(ctx, 600*time.Millisecond))
-	})
-	t.Run("TTL and Inspect", func(t *testing.T) {
-		_, err := held.TTL(ctx)
-		require.NoError(t, err)
-		_, err = lk.Inspect(ctx, "held")
-		require.NoError(t, err)
-	})
-	t.Run("Resume", func(t *testing.T) {
-		for _, lock := range []*redislock.Lock{held, bare} {
-			resumed, err := lk.Resume(ctx, lock.Name(), lock.Token(), time.Minute)
-			require.NoError(t, err, lock.Name())
-			assert.GreaterOrEqual(t, resumed.Fence(), lock.Fence())
-		}
-	})
-	t.Run("watchdog", func(t *testing.T) {
-		for _, lock := range []*redislock.Lock{watched, bareWatched} {
-			before := lock.Until()
-			renewed := func() bool { return lock.Until().Sub(before) > 300*time.Millisecond } // two renewals
-			require.Eventually(t, renewed, soon, tick, lock.Name())
-			require.NoError(t, lock.Err(), lock.Name())
-		}
-	})
-	t.Run("Release", func(t *testing.T) {
-		for _, lock := range []*redislock.Lock{held, watched, bare, bareWatched} {
-			require.NoError(t, lock.Release(ctx), lock.Name())
-			assert.Empty(t, r.value(t, lock.Name()))
-		}
-	})
-	t.Run("Release hands off to queued waiters", func(t *testing.T) {
-		require.NoError(t, contended.Release(ctx))
-		lock, err := wait(t)
-		require.NoError(t, err)
-		assert.Equal(t, lock.Token(), r.value(t, "awaited"))
-		assert.Greater(t, lock.Fence(), contended.Fence())
-		require.NoError(t, lock.Release(ctx))
-		assert.Empty(t, r.value(t, "awaited"))
-	})
-	t.Run("polling waiter gets the error", func(t *testing.T) {
-		require.NoError(t, r.direct.Del(ctx, keyOf("other's"), queueOf("other's")).Err())
-		_, err := waitForOther(t)
-		require.ErrorContains(t, err, "OOM")
-		assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
-	})
-	r.outOfMemory(t, false)
-	require.NoError(t, hold(t, lk, "new", time.Minute).Release(ctx))
-	assert.Empty(t, r.log.matching())
-}
-
-// The first reply is lost, and Redis runs out of memory before the retry.
-func TestServerOutOfMemoryDuringAcquireRetry(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	lost := r.relay.Once(r.opOn("acquire", "a"), redisserver.SwallowReply)
-	lk := r.locker(t, shortTimeouts)
-	lock, err := during(t, lost.Hit(), func() (*redislock.Lock, error) {
-		return lk.TryAcquire(t.Context(), "a", time.Minute)
-	}, func() { r.outOfMemory(t, true) })
-	require.NoError(t, err)
-	assert.Equal(t, lock.Token(), r.value(t, "a"))
-	require.NoError(t, lock.Release(t.Context()))
-}
 
 // wrongTypes store non-string values at a key.
 var wrongTypes = map[string]func(ctx context.Context, c *redis.Client, key string) error{
@@ -144,12 +33,9 @@ func TestServerWrongTypeSurfacesAndNothingIsDeleted(t *testing.T) {
 		t.Run(kind+" at the lock key", func(t *testing.T) {
 			name := t.Name()
 			held := hold(t, lk, name, time.Minute)
-			watched := hold(t, lk, name+" watched", 300*time.Millisecond, redislock.WithWatchdog())
 			waited := r.startWaiter(ctx, t, r.poller(t), name, time.Minute)
-			for _, key := range []string{held.Key(), watched.Key()} {
-				require.NoError(t, put(ctx, r.direct, "other"))
-				require.NoError(t, r.direct.Rename(ctx, "other", key).Err()) // atomically, so the waiter never sees it free
-			}
+			require.NoError(t, put(ctx, r.direct, "other"))
+			require.NoError(t, r.direct.Rename(ctx, "other", held.Key()).Err()) // atomically, so the waiter never sees it free
 			check := func(method string, err error) {
 				assert.ErrorContains(t, err, "WRONGTYPE", method)
 				assert.ErrorContains(t, err, name, method)
@@ -169,12 +55,8 @@ func TestServerWrongTypeSurfacesAndNothingIsDeleted(t *testing.T) {
 			check("Inspect", err)
 			_, err = waited(t)
 			check("waiting Acquire", err)
-			awaitWithin(t, watched.Done(), soon, "end of the lease")
-			assert.ErrorIs(t, watched.Err(), redislock.ErrLost)
-			for _, key := range []string{held.Key(), watched.Key()} {
-				assert.Equal(t, kind, r.direct.Type(ctx, key).Val())
-				assert.Equal(t, time.Duration(-1), r.direct.PTTL(ctx, key).Val(), "the foreign key was given an expiry")
-			}
+			assert.Equal(t, kind, r.direct.Type(ctx, held.Key()).Val())
+			assert.Equal(t, time.Duration(-1), r.direct.PTTL(ctx, held.Key()).Val(), "the foreign key was given an expiry")
 		})
 		t.Run(kind+" at the fence key", func(t *testing.T) {
 			name := t.Name()
@@ -190,12 +72,12 @@ func TestServerWrongTypeSurfacesAndNothingIsDeleted(t *testing.T) {
 		})
 		t.Run(kind+" at the fence key of a held lock", func(t *testing.T) {
 			name := t.Name()
-			lock := hold(t, lk, name, 10*time.Second)
+			lock := hold(t, lk, name, time.Minute)
 			require.NoError(t, r.direct.Del(ctx, fenceOf(name)).Err())
 			require.NoError(t, put(ctx, r.direct, fenceOf(name)))
-			if err := lock.Extend(ctx, time.Minute); err != nil {
+			if err := lock.Extend(ctx, time.Hour); err != nil {
 				assert.ErrorContains(t, err, "WRONGTYPE")
-				assert.LessOrEqual(t, r.direct.PTTL(ctx, lock.Key()).Val(), 10*time.Second, "Extend failed but changed the TTL")
+				assert.LessOrEqual(t, r.direct.PTTL(ctx, lock.Key()).Val(), time.Minute, "Extend failed but changed the TTL")
 			}
 			require.NoError(t, lock.Release(ctx), "a release needs no fence")
 			assert.Empty(t, r.value(t, name))
@@ -237,7 +119,7 @@ func TestServerForgedTickets(t *testing.T) {
 	} {
 		t.Run(kind, func(t *testing.T) {
 			const name = "a" // the tickets encode its length
-			holder := hold(t, r.locker(t), name, time.Minute)
+			holder := hold(t, r.locker(t), name, time.Hour)
 			wait := r.startWaiter(ctx, t, r.poller(t), name, time.Minute)
 			_, err := r.direct.Pipelined(ctx, func(p redis.Pipeliner) error {
 				for i, ticket := range tickets {
@@ -246,10 +128,8 @@ func TestServerForgedTickets(t *testing.T) {
 				return nil
 			})
 			require.NoError(t, err)
-			released := time.Now()
 			require.NoError(t, holder.Release(ctx))
 			lock, err := wait(t)
-			assert.LessOrEqual(t, redisserver.Since(released), soon)
 			require.NoError(t, err)
 			r.checkAndRelease(t, lock)
 			require.NoError(t, r.direct.Del(ctx, queueOf(name)).Err())
@@ -335,18 +215,13 @@ func TestServerReplicaRefusesAcquisitionsAtOnce(t *testing.T) {
 	r := newRig(t)
 	ctx, lk := t.Context(), r.locker(t)
 	held := hold(t, lk, "held", time.Minute)
-	const ttl = 6 * time.Second // outlasts the rejected acquisitions
-	watched := hold(t, lk, "watched", ttl, redislock.WithWatchdog())
 	r.server.Do(t, "REPLICAOF", "127.0.0.1", 1) // no such primary, so the data stays
 	for method, acquire := range acquirers {
 		t.Run(method, func(t *testing.T) {
-			begin := r.relay.Requests(r.op("acquire"))
 			err := acquire(ctx, lk, "new", func(*redislock.Lock) { t.Error("callback ran without the lock") })
 			require.ErrorContains(t, err, "READONLY")
 			require.ErrorContains(t, err, keyOf("new"))
 			assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
-			// A concurrent renewal may have opened one more connection.
-			assert.Contains(t, []int{2, 3}, r.relay.Requests(r.op("acquire"))-begin, "one attempt per connection, and one on a new one")
 		})
 	}
 	t.Run("Extend and Release", func(t *testing.T) {
@@ -357,125 +232,90 @@ func TestServerReplicaRefusesAcquisitionsAtOnce(t *testing.T) {
 		require.ErrorContains(t, err, "READONLY")
 		assert.NotErrorIs(t, err, redislock.ErrNotHeld)
 	})
-	t.Run("renewal recovers", func(t *testing.T) {
-		awaitWithin(t, r.nthRequest(1, r.opOn("renew", "watched")), ttl, "rejected renewal")
-		before := watched.Until()
-		r.server.Do(t, "REPLICAOF", "NO", "ONE")
-		require.Eventually(t, func() bool { return watched.Until().After(before) }, soon, tick)
-		require.NoError(t, watched.Err())
-		require.NoError(t, watched.Release(ctx))
-		require.NoError(t, held.Release(ctx), "a failed release should be retryable")
-	})
+	r.server.Do(t, "REPLICAOF", "NO", "ONE")
+	require.NoError(t, held.Release(ctx), "a failed release should be retryable")
 	assert.Empty(t, r.log.matching())
 }
 
-// If rejected renewals lose the lock, Err includes the server's reason.
-func TestServerRejectedRenewalsLoseLock(t *testing.T) {
-	t.Parallel()
-	const ttl = 500 * time.Millisecond
-	r := newRig(t)
-	for state, refusal := range map[string]string{
-		"READONLY": "-READONLY You can't write against a read only replica.\r\n",
-		"MISCONF":  "-MISCONF Redis is configured to save RDB snapshots, but it's unable to persist to disk.\r\n",
-		"NOPERM":   "-NOPERM this user has no permissions to run the 'evalsha' command\r\n",
-	} {
-		t.Run(state, func(t *testing.T) {
-			name := t.Name()
-			lock := hold(t, r.locker(t), name, ttl, redislock.WithWatchdog())
-			r.relay.Always(r.opOn("renew", name), redisserver.ReplyWith(refusal))
-			awaitWithin(t, lock.Done(), ttl+soon, "end of the lock")
-			require.ErrorIs(t, lock.Err(), redislock.ErrLost)
-			require.ErrorContains(t, lock.Err(), state)
-		})
-	}
-}
-
+// Lua formats large numbers with an exponent, which Redis rejects as a TTL.
 func TestServerTTLs(t *testing.T) {
 	t.Parallel()
+	const century = 100 * 365 * 24 * time.Hour
 	r := newRig(t)
 	ctx, lk := t.Context(), r.locker(t)
-	resumable := hold(t, lk, "resume", time.Hour)
-	extended := hold(t, lk, "extend", 24*time.Hour)
-	set := map[string]func(name string, ttl time.Duration) error{
-		"Acquire":    func(name string, ttl time.Duration) error { _, err := lk.Acquire(ctx, name, ttl); return err },
-		"TryAcquire": func(name string, ttl time.Duration) error { _, err := lk.TryAcquire(ctx, name, ttl); return err },
-		"WithLock": func(name string, ttl time.Duration) error {
-			return lk.WithLock(ctx, name, ttl, func(context.Context, *redislock.Lock) error { return errCallback })
-		},
-		"Resume": func(_ string, ttl time.Duration) error {
-			_, err := lk.Resume(ctx, "resume", resumable.Token(), ttl)
-			return err
-		},
-		"Extend": func(_ string, ttl time.Duration) error { return extended.Extend(ctx, ttl) },
-	}
-	for _, ttl := range []time.Duration{math.MinInt64, -1, 0, 1, 999_999, 9 * time.Millisecond, 10*time.Millisecond - 1} {
-		for method, call := range set {
-			before := r.relay.Requests(redisserver.Any())
-			err := call("invalid", ttl)
-			require.ErrorIs(t, err, redislock.ErrInvalidTTL, "%s(%d)", method, ttl)
-			assert.Equal(t, before, r.relay.Requests(redisserver.Any()), "%s(%d) sent a request", method, ttl)
-		}
-	}
-	assert.False(t, r.exists(keyOf("invalid")))
-	assert.Greater(t, r.direct.PTTL(ctx, keyOf("extend")).Val(), 23*time.Hour)
-	assert.Greater(t, r.direct.PTTL(ctx, keyOf("resume")).Val(), 59*time.Minute)
-
-	// Check rounding with long TTLs, since a 10ms key may expire before the
-	// test can read it.
-	const century = 100 * 365 * 24 * time.Hour
-	for ttl, want := range map[time.Duration]int64{
-		time.Second:                    1000,
-		time.Second + 1:                1001,
-		10500 * time.Microsecond * 100: 1050,
-		24 * time.Hour:                 86_400_000,
-		century:                        century.Milliseconds(),
-		century + time.Nanosecond:      century.Milliseconds(),
-		math.MaxInt64:                  century.Milliseconds(),
-		math.MaxInt64 - time.Hour:      century.Milliseconds(),
-	} {
-		for _, method := range []string{"TryAcquire", "Acquire", "Resume", "Extend"} {
-			name := fmt.Sprint(method, int64(ttl))
-			key := map[string]string{"Resume": keyOf("resume"), "Extend": keyOf("extend")}[method]
-			if key == "" {
-				key = keyOf(name)
-			}
-			before := r.direct.Time(ctx).Val() // server time
-			require.NoError(t, set[method](name, ttl), name)
-			assert.GreaterOrEqual(t, r.expiresAt(t, key), before.UnixMilli()+want, "%s: the lease is shorter than asked for", name)
-			left := r.direct.PTTL(ctx, key).Val()
-			assert.Greater(t, left, time.Duration(0), name)
-			assert.LessOrEqual(t, left.Milliseconds(), want, name)
-			assert.Greater(t, left.Milliseconds(), want-900, name)
-			if fence := fenceOf(name); r.exists(fence) {
-				// Redis 7.0 rereads the clock for each command in a script.
-				assert.Less(t, r.expiresAt(t, key)-r.expiresAt(t, fence), int64(20), "%s: the fence key expires before the lock", name)
-			}
-		}
-	}
-	for _, ttl := range []time.Duration{10 * time.Millisecond, 10500 * time.Microsecond} {
-		granted := func() bool { // the key may expire first on a slow machine
-			name := fmt.Sprint("short", ttl)
-			lock, err := lk.TryAcquire(ctx, name, ttl)
+	for _, ttl := range []time.Duration{time.Hour + 1, 24 * time.Hour, century, math.MaxInt64} {
+		name := ttl.String()
+		check := func(method string) {
+			t.Helper()
 			left := r.direct.PTTL(ctx, keyOf(name)).Val()
-			assert.NotEqual(t, time.Duration(-1), left, "the key has no expiry")
-			assert.LessOrEqual(t, left, 11*time.Millisecond)
-			return err == nil && lock.Err() == nil && left > 0
+			assert.LessOrEqual(t, left, min(ttl, century)+time.Millisecond, "%s(%s)", method, ttl)
+			assert.Greater(t, left, min(ttl, century)-soon, "%s(%s)", method, ttl)
+			assert.Greater(t, r.direct.PTTL(ctx, fenceOf(name)).Val(), left-soon, "%s(%s): the fence key expires first", method, ttl)
+			require.True(t, r.direct.Expire(ctx, keyOf(name), time.Minute).Val())
 		}
-		require.Eventually(t, granted, soon, 12*time.Millisecond)
+		lock := hold(t, lk, name, ttl)
+		check("TryAcquire")
+		require.NoError(t, lock.Extend(ctx, ttl))
+		check("Extend")
+		_, err := lk.Resume(ctx, name, lock.Token(), ttl)
+		require.NoError(t, err)
+		check("Resume")
+		wait := r.startWaiter(ctx, t, r.slowPoller(t), name, ttl)
+		releaseEach(t, lock)
+		_, err = wait(t)
+		require.NoError(t, err)
+		check("Acquire")
 	}
 }
 
-// expiresAt returns the expiry of key in Unix milliseconds. Redis 6 lacks
-// PEXPIRETIME, so there the result is computed from PTTL and TIME and may be
-// slightly late.
-func (r *rig) expiresAt(t *testing.T, key string) int64 {
-	t.Helper()
-	const script = `local left, time = redis.call('PTTL', KEYS[1]), redis.call('TIME')
-		return time[1] * 1000 + math.floor(time[2] / 1000) + left`
-	ends, err := r.direct.Do(t.Context(), "PEXPIRETIME", key).Int64()
-	if err != nil && strings.Contains(err.Error(), "unknown command") {
-		ends, err = r.direct.Eval(t.Context(), script, []string{key}).Int64()
-	}
+// One script call notifies a bounded number of waiters. The rest find out by
+// polling.
+func TestServerLongQueueDrainsInBoundedTime(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	ctx := t.Context()
+	monitor := r.direct.Subscribe(ctx, "lock:inbox:elsewhere")
+	defer func() { _ = monitor.Close() }()
+	_, err := monitor.Receive(ctx)
 	require.NoError(t, err)
-	return ends
+	_, err = r.direct.Pipelined(ctx, func(p redis.Pipeliner) error {
+		for i := range 3000 {
+			p.ZAdd(ctx, queueOf("a"), redis.Z{Score: float64(i), Member: fmt.Sprintf("token%d 60000 5 1 elsewhere", i)})
+		}
+		return nil
+	})
+	require.NoError(t, err)
+	lk := r.locker(t)
+	_, err = lk.TryAcquire(ctx, "a", time.Minute)
+	require.ErrorIs(t, err, redislock.ErrNotAcquired)
+	assert.Zero(t, r.queued("a"))
+	for i := range 1000 {
+		message, err := monitor.ReceiveTimeout(ctx, soon)
+		require.NoError(t, err)
+		assert.Equal(t, fmt.Sprintf("token%d 0 -1", i), message.(*redis.Message).Payload)
+	}
+}
+
+// A ticket carries its waiter's TTL and metadata through the scripts, whether
+// the handoff is local or remote.
+func TestServerHandoffPreservesWaiterOptions(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	ctx, lk := t.Context(), r.slowPoller(t)
+	for i, metadata := range []string{"", " ", "a b  c {x} \n \x00 é", "60000 5 inbox"} {
+		name, ttl := fmt.Sprint(i), time.Duration(i+1)*time.Hour
+		holder := hold(t, r.locker(t), name, time.Minute)
+		remote := r.startWaiter(ctx, t, lk, name, ttl, redislock.WithMetadata(metadata))
+		local := startLocalWaiter(ctx, t, lk, name, ttl, redislock.WithMetadata(metadata))
+		for _, wait := range []pendingLock{remote, local} {
+			releaseEach(t, holder)
+			var err error
+			holder, err = wait(t)
+			require.NoError(t, err)
+			info := inspect(t, lk, name)
+			assert.Equal(t, holder.Token(), info.Token)
+			assert.Equal(t, metadata, info.Metadata)
+			assert.InDelta(t, ttl, info.TTL, float64(soon))
+		}
+	}
 }

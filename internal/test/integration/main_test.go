@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -12,7 +11,6 @@ import (
 // TestMain fails the package if a goroutine outlives the tests.
 func TestMain(m *testing.M) {
 	redisserver.SetDefaultParallelism(12)
-	redisserver.WatchStalls()
 	goleak.VerifyTestMain(awaitRedial{m}, goleak.IgnoreCurrent())
 }
 
@@ -23,6 +21,6 @@ type awaitRedial struct{ *testing.M }
 func (m awaitRedial) Run() int {
 	before := goleak.IgnoreCurrent()
 	code := m.M.Run()
-	eventually(2*time.Second, func() bool { return goleak.Find(before) == nil })
+	eventually(func() bool { return goleak.Find(before) == nil })
 	return code
 }

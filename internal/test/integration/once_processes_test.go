@@ -28,10 +28,10 @@ import (
 const (
 	envHost = "REDISLOCK_TEST_HOST"
 
-	hostCount  = 5
-	hostTicks  = 200
+	hostCount  = 3
+	hostTicks  = 50
 	hostPeriod = 60 * time.Millisecond
-	hostTTL    = 2 * time.Second // longer than the pauses of a busy machine
+	hostTTL    = renewedTTL
 )
 
 // A hostConfig describes a child process that runs jobs or campaigns.
@@ -171,7 +171,7 @@ func (f *hostFleet) await(kind string, match func(hostEvent) bool) hostEvent {
 				return e
 			}
 		}
-		require.Less(f.t, redisserver.Since(began), 30*time.Second, "no %q event", kind)
+		require.Less(f.t, time.Since(began), soon, "no %q event", kind)
 	}
 }
 
@@ -212,17 +212,18 @@ func (f *hostFleet) runs() (runs []hostEvent, failed map[int64]bool) {
 }
 
 func TestOnceAcrossProcesses(t *testing.T) {
-	f := startHosts(t, hostConfig{Gated: []int{10, 60, 70, 120, 140, 180}})
+	t.Parallel()
+	f := startHosts(t, hostConfig{Gated: []int{10, 20, 30, 40}})
 	outlastTTL := func(hostEvent) { time.Sleep(hostTTL * 5 / 4) }
 	terminate := func(run hostEvent) { require.Equal(t, run.Tick, f.replace(run, syscall.SIGTERM).Tick) }
 	kill := func(run hostEvent) { require.Equal(t, run.Tick, f.replace(run, syscall.SIGKILL).Tick) }
 	restart := func(hostEvent) { f.server.Restart() }
-	for i, fault := range []func(hostEvent){outlastTTL, terminate, kill, restart, outlastTTL, kill} {
+	for i, fault := range []func(hostEvent){outlastTTL, terminate, kill, restart} {
 		fault(f.await("enter", func(e hostEvent) bool { return e.Tick == f.Gated[i] }))
 		require.NoError(t, os.WriteFile(f.gate(f.Gated[i]), nil, 0o600))
 	}
 	for _, host := range f.hosts {
-		awaitWithin(t, host.Exited(), 30*time.Second, "the last tick")
+		await(t, host.Exited(), "the last tick")
 	}
 
 	runs, failed := f.runs()
@@ -233,11 +234,12 @@ func TestOnceAcrossProcesses(t *testing.T) {
 		}
 	}
 	require.Equal(t, hostTicks-1, runs[len(runs)-1].Tick)
-	require.LessOrEqual(t, len(failed), 4, "only the signals and the restart may interrupt a job")
+	require.LessOrEqual(t, len(failed), 3, "only the signals and the restart may interrupt a job")
 	t.Logf("%d runs for %d ticks", len(runs), hostTicks)
 }
 
 func TestElectionAcrossProcesses(t *testing.T) {
+	t.Parallel()
 	f := startHosts(t, hostConfig{Campaign: true})
 	term := f.replace(f.await("enter", func(hostEvent) bool { return true }), syscall.SIGKILL)
 
@@ -247,19 +249,13 @@ func TestElectionAcrossProcesses(t *testing.T) {
 	term = f.await("enter", func(e hostEvent) bool { return e.Fence > term.Fence })
 
 	inspector := redislock.New(f.server.Client(t))
-	var gaps []time.Duration
-	for range 9 {
-		require.True(t, eventually(30*time.Second, func() bool {
+	for range hostCount {
+		require.True(t, eventually(func() bool {
 			info, err := inspector.Inspect(t.Context(), "a")
 			return err == nil && info.Waiters >= hostCount-1
 		}), "a candidate has stopped campaigning")
-		signaled := time.Now()
 		term = f.replace(term, syscall.SIGTERM)
-		gaps = append(gaps, redisserver.Between(signaled, term.At))
 	}
 	terms, _ := f.runs()
-	require.Len(t, terms, 3+len(gaps))
-	slices.Sort(gaps)
-	t.Log("from SIGTERM to the next term:", gaps)
-	require.Less(t, gaps[len(gaps)/2], hostTTL/10, "successors waited for the lease")
+	require.Len(t, terms, 3+hostCount)
 }

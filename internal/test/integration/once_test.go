@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -62,7 +63,7 @@ func TestServerOnceRecordsAfterSlotMigration(t *testing.T) {
 		wait := goCall(func() (bool, error) {
 			return runTick(t, lk, "a", int64(tick), func() { close(running); <-split })
 		})
-		awaitWithin(t, running, soon, "the job")
+		await(t, running, "the job")
 		m := c.BeginMigration(t, keyOf("a"), c.otherPrimaries(t, keyOf("a"))[0])
 		m.MoveKeys(t, keyOf("a"))
 		close(split)
@@ -78,7 +79,7 @@ func TestServerOnceSurvivesSentinelFailover(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	d := redisserver.StartSentinel(t, 1)
-	assertTick(t, redislock.New(d.Client(t), redislock.WithReplicas(1, soon)), "a", 1, true, func() {})
+	assertTick(t, redislock.New(d.Client(t), redislock.WithReplicas(1, patience)), "a", 1, true, func() {})
 	d.Failover(t)
 	lk := redislock.New(d.Client(t))
 	assertTick(t, lk, "a", 1, false, t.Fail)
@@ -88,7 +89,7 @@ func TestServerOnceSurvivesSentinelFailover(t *testing.T) {
 func TestServerOnceReportsUnreplicatedRecord(t *testing.T) {
 	t.Parallel()
 	r := newReplicaRig(t, 1)
-	ran, err := runTick(t, r.replicatedLocker(t, 1, 2*time.Second), "a", 1, r.replicas[0].Kill)
+	ran, err := runTick(t, r.replicatedLocker(t, 1, 3*time.Second), "a", 1, r.replicas[0].Kill)
 	require.True(t, ran)
 	require.ErrorIs(t, err, redislock.ErrNotReplicated)
 	assertTick(t, r.locker(t), "a", 1, false, t.Fail)
@@ -116,3 +117,5 @@ func TestServerElectionStopsWithoutPermission(t *testing.T) {
 		require.ErrorIs(t, err, redislock.ErrNotRun, rule)
 	}
 }
+
+var errCallback = errors.New("fn failed")

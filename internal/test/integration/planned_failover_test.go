@@ -76,7 +76,7 @@ func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
 	awaitTicks := func() {
 		t.Helper()
 		before := lastTick.Load()
-		require.Eventually(t, func() bool { return lastTick.Load() > before+3 }, 4*soon, tick, "the name is stalled")
+		require.Eventually(t, func() bool { return lastTick.Load() > before+3 }, soon, tick, "the name is stalled")
 	}
 	holder := hold(t, d.locker(t), "held", time.Minute, redislock.WithWatchdog())
 	awaitTicks()
@@ -86,6 +86,6 @@ func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
 	require.NotSame(t, old, d.Primary(t))
 	awaitTicks()
 	require.NoError(t, holder.Release(ctx))
-	d.WaitReady(t, 30*time.Second)
+	d.WaitReady(t, 2*soon)
 	awaitTicks()
 }

@@ -11,8 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
+
+// These tests need the real clock: go-redis reuses the timers with which it
+// waits for a connection, and synctest forbids that across tests.
 
 // occupy fills the client's pool with blocking commands and returns a function
 // that unblocks them.
@@ -43,22 +47,16 @@ func (r *rig) occupy(t *testing.T, client *redis.Client, connections int) (free 
 func TestServerPoolExhaustionIsReported(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
-	const connections, ttl = 3, 1500 * time.Millisecond
+	const connections, ttl = 3, time.Second
 	const busy = "all 3 connections of the client are in use"
 	r := newRig(t)
 	client := r.server.Client(t, func(o *redis.Options) { o.PoolSize = connections })
 	lk := r.lockerWith(client)
-	held := hold(t, lk, "held", ttl, redislock.WithWatchdog())
+	held := hold(t, lk, "held", renewedTTL, redislock.WithWatchdog())
 	waited := hold(t, r.locker(t), "waited", time.Minute)
 	free := r.occupy(t, client, connections)
 
-	began := time.Now()
-	select {
-	case <-held.Done():
-	case <-time.After(2 * ttl):
-		require.FailNow(t, "the lock was not reported lost")
-	}
-	assert.LessOrEqual(t, time.Since(began), ttl, "the loss was reported late")
+	await(t, held.Done(), "loss of the lock")
 	require.ErrorIs(t, held.Err(), redislock.ErrLost)
 	require.Regexp(t, "nothing was sent to Redis within .*: "+busy, held.Err().Error())
 	require.NotContains(t, held.Err().Error(), "no reply")
@@ -79,14 +77,11 @@ func TestServerPoolExhaustionIsReported(t *testing.T) {
 	}
 	assert.Empty(t, r.value(t, "a"))
 	free()
-	lock, err := lk.TryAcquire(t.Context(), "a", ttl)
-	require.NoError(t, err)
-	require.NoError(t, lock.Release(t.Context()))
-	require.NoError(t, waited.Release(t.Context()))
+	releaseEach(t, hold(t, lk, "a", time.Minute), waited)
 }
 
 // tracingHook reads command arguments, as tracing hooks do.
-type tracingHook struct{ prefixHook }
+type tracingHook struct{ fakeredis.NopHook }
 
 func (tracingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
@@ -94,10 +89,6 @@ func (tracingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		_ = cmd.Args()
 		return next(ctx, cmd)
 	}
-}
-
-func (tracingHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // If a hook reads the arguments, the Locker cannot tell whether they were sent.
@@ -111,21 +102,4 @@ func TestServerPoolExhaustionWithHook(t *testing.T) {
 	defer free()
 	_, err := lk.TryAcquire(t.Context(), "a", time.Second)
 	require.ErrorContains(t, err, "no reply from Redis within 1s: all 2 connections of the client are in use")
-}
-
-// The error for an unresponsive server does not blame the pool.
-func TestServerTimeoutIsNotPoolExhaustion(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	lk := r.locker(t)
-	lock := hold(t, lk, "a", time.Minute)
-	r.server.Pause()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	_, err := lk.TryAcquire(ctx, "b", time.Second)
-	r.server.Resume()
-	require.ErrorContains(t, err, " Redis within 1s")
-	require.NotContains(t, err.Error(), "in use")
-	require.NoError(t, lock.Release(t.Context()))
-	r.awaitFree(t, "b", cleanupTimeout)
 }

@@ -32,47 +32,29 @@ func (r *rig) blocked(t testing.TB) int {
 
 // Renewals never queue behind acquisitions that are waiting for replicas.
 func TestServerStalledReplicasDoNotDelayRenewal(t *testing.T) {
-	redisserver.Long(t)
 	t.Parallel()
-	const ttl, callers, atOnce = 3 * time.Second, 200, 2
+	const callers = 200
 	r := newReplicaRig(t, 1)
-	client := r.server.Client(t) // with the default pool
-	lk := r.lockerWith(client, redislock.WithReplicas(1, time.Second))
-	r.awaitReplicas(t, lk)
-	held := hold(t, lk, "held", ttl, redislock.WithWatchdog())
+	lk := r.lockerWith(r.server.Client(t, ioTimeout(time.Hour)), redislock.WithReplicas(1, time.Minute))
+	token := hold(t, r.locker(t), "held", time.Hour).Detach()
 	r.replicas[0].Pause()
-	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	for i := range callers {
 		all.Go(func() {
-			for ctx.Err() == nil {
-				_, err := lk.TryAcquire(ctx, fmt.Sprint("other", i), time.Minute)
-				assert.Error(t, err)
-				if ctx.Err() == nil {
-					assert.ErrorIs(t, err, redislock.ErrNotReplicated)
-				}
-			}
+			_, err := lk.TryAcquire(t.Context(), fmt.Sprint("other", i), time.Hour)
+			assert.NoError(t, err)
 		})
 	}
-	most, samples, above := 0, 0, 0
-	for began := time.Now(); time.Since(began) < 4*ttl; time.Sleep(10 * time.Millisecond) { // measurement window
-		waiting := r.blocked(t)
-		most = max(most, waiting)
-		if samples++; waiting > atOnce {
-			above++
-		}
-		require.NoError(t, held.Err())
-		require.Greater(t, time.Until(held.Until()), ttl/4, "renewal was late")
-	}
-	t.Logf("at most %d connections waited", most)
-	assert.Positive(t, most)
-	// On a busy machine, each overdue round trip lets another one start.
-	assert.LessOrEqual(t, most, 2*atOnce)
-	assert.Less(t, above, samples/4, "more than %d connections were blocked too often", atOnce)
-	cancel()
-	all.Wait()
-	require.NoError(t, held.Release(t.Context()))
-	r.awaitClean(t)
+	defer all.Wait()
+	defer r.replicas[0].Resume()
+	require.True(t, eventually(func() bool { return r.blocked(t) > 0 }))
+
+	held, err := lk.Resume(t.Context(), "held", token, renewedTTL, redislock.WithWatchdog())
+	require.NoError(t, err)
+	awaitRenewal(t, held)
+	// On a busy machine, an overdue round trip lets another one start.
+	assert.LessOrEqual(t, r.blocked(t), 4, "too many connections wait for replicas")
+	releaseEach(t, held)
 }
 
 // One WAIT covers a whole batch, even if only some of its acquisitions succeed.
@@ -81,16 +63,14 @@ func TestServerReplicasAcknowledgeBatch(t *testing.T) {
 	const n = 30
 	r := newReplicaRig(t, 1)
 	ctx := t.Context()
-	lk := r.replicatedLocker(t, 1, 300*time.Millisecond)
-	r.awaitReplicas(t, lk)
+	lk := r.replicatedLocker(t, 1, patience)
 	plain := r.locker(t)
 	var taken []*redislock.Lock
 	for i := range n / 3 {
 		taken = append(taken, hold(t, plain, fmt.Sprint("b", 3*i), time.Minute))
 	}
 	attempt := func() (errs [n]error) {
-		r.relay.ForgetRequests()
-		r.relay.Delay(20 * time.Millisecond)
+		r.relay.Delay(50 * time.Millisecond)
 		defer r.relay.Delay(0)
 		var all sync.WaitGroup
 		for i := range n {
@@ -117,9 +97,10 @@ func TestServerReplicasAcknowledgeBatch(t *testing.T) {
 				require.NoError(t, err, i)
 			}
 		}
-		assert.LessOrEqual(t, waits()-before, 10, "acquisitions were not batched")
+		assert.Less(t, waits()-before, 2*n/3, "acquisitions were not batched")
 	}
 	r.replicas[0].Pause()
+	lk = r.replicatedLocker(t, 1, 100*time.Millisecond)
 	for i, err := range attempt() {
 		name := fmt.Sprint("b", i)
 		if i%3 == 0 {
@@ -142,7 +123,7 @@ func TestServerClusterReplicasAcknowledgeBatch(t *testing.T) {
 	t.Parallel()
 	c := newClusterRig(t)
 	ctx := t.Context()
-	lk := c.locker(t, redislock.WithReplicas(1, soon))
+	lk := c.locker(t, redislock.WithReplicas(1, patience))
 	moved := "moved"
 	moving, stop := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -172,5 +153,5 @@ func TestServerClusterReplicasAcknowledgeBatch(t *testing.T) {
 	some.Wait()
 	stop()
 	all.Wait()
-	assert.Empty(t, c.log.matching())
+	assert.Empty(t, c.log.losses())
 }

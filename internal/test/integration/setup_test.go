@@ -127,7 +127,7 @@ func (s *site) compareCheckWithUse(t *testing.T, missing string) {
 		server.Do(t, "SCRIPT", "FLUSH")
 		server.Do(t, "ACL", "LOG", "RESET")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*soon)
+	ctx, cancel := context.WithTimeout(t.Context(), soon)
 	defer cancel()
 	poll := redislock.WithPollInterval(20 * time.Millisecond)
 	useErr := handOver(ctx, s.locker(t, poll), s.locker(t, poll), t.Name())

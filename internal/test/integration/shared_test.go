@@ -66,7 +66,7 @@ func (s *site) testReadersAndWriter(t *testing.T, writer *redislock.Locker) {
 	c, d := read1(), read2()
 	assert.Greater(t, min(c.Fence(), d.Fence()), w.Fence())
 	releaseEach(t, c, d)
-	assert.True(t, eventually(soon, func() bool { return !inspect(t, lk, name).Held }))
+	assert.True(t, eventually(func() bool { return !inspect(t, lk, name).Held }))
 }
 
 // A dead holder's place is freed by its own lease, however long the others last.
@@ -75,7 +75,7 @@ func (s *site) testDeadSharedHolder(t *testing.T) {
 		t.Skip("a quorum has no semaphores")
 	}
 	name, lk, two := t.Name(), s.locker(t), redislock.WithLimit(2)
-	live, dead := hold(t, lk, name, time.Hour, two), hold(t, lk, name, time.Second, two)
+	live, dead := hold(t, lk, name, time.Hour, two), hold(t, lk, name, 2*time.Second, two)
 	next, err := s.locker(t).Acquire(t.Context(), name, time.Minute, two, redislock.WithWait(2*soon))
 	require.NoError(t, err)
 	require.ErrorIs(t, dead.Err(), redislock.ErrLost)
@@ -145,7 +145,7 @@ func (s *site) contendDuring(t *testing.T, disturb func()) {
 				time.Sleep(tick)
 				places.Add(-weight)
 				return nil
-			}, mode, redislock.WithWait(4*soon))
+			}, mode, redislock.WithWait(soon))
 			assert.NoError(t, err)
 		}
 	}
@@ -257,7 +257,7 @@ func TestServerSemaphoreSurvivesSlotMigration(t *testing.T) {
 		before := places()
 		s.cluster.MoveSlot(t, keyOf(name), s.otherPrimary(t, name))
 		var after map[string]float64
-		require.True(t, eventually(soon, func() bool {
+		require.True(t, eventually(func() bool {
 			after = places()
 			maps.DeleteFunc(after, func(ticket string, _ float64) bool { return before[ticket] != 0 })
 			return len(after) == len(waiters)
@@ -301,15 +301,16 @@ func TestServerSemaphoreSurvivesSlotMigration(t *testing.T) {
 }
 
 func TestServerSemaphoreSurvivesSentinelFailover(t *testing.T) {
+	redisserver.Long(t)
 	t.Parallel()
 	s := startSite(t, "sentinel")
-	lk, two := s.locker(t, redislock.WithReplicas(1, soon)), redislock.WithLimit(2)
+	lk, two := s.locker(t, redislock.WithReplicas(1, patience)), redislock.WithLimit(2)
 	a, b := hold(t, lk, "a", time.Hour, two), hold(t, lk, "a", time.Hour, two)
 	granted := enqueue(t, s.locker(t), "a", two)
 
 	s.primaries[0].Kill()
 	s.sentinel.WaitForPrimary(t, s.primaries[0], time.Minute)
-	require.True(t, eventually(4*soon, func() bool { return a.Extend(t.Context(), time.Hour) == nil }))
+	require.True(t, eventually(func() bool { return a.Extend(t.Context(), time.Hour) == nil }))
 	assertBusy(t, s.locker(t), "a", two)
 	releaseEach(t, a)
 	c := granted()

@@ -47,7 +47,7 @@ func startSite(t *testing.T, kind string) *site {
 		s.servers = redisserver.StartMany(t, 1)
 	case "replicas":
 		primary, replicas := redisserver.StartReplicated(t, 1)
-		s.servers, s.options = append(replicas, primary), []redislock.Option{redislock.WithReplicas(1, soon)}
+		s.servers, s.options = append(replicas, primary), []redislock.Option{redislock.WithReplicas(1, patience)}
 	case "sentinel":
 		s.sentinel = redisserver.StartSentinel(t, 1)
 		s.servers = s.sentinel.Servers()
@@ -56,10 +56,10 @@ func startSite(t *testing.T, kind string) *site {
 		s.servers = s.cluster.Nodes()
 	case "replicated cluster":
 		s.cluster = redisserver.StartCluster(t, 3, 1)
-		s.servers, s.options = s.cluster.Nodes(), []redislock.Option{redislock.WithReplicas(1, soon)}
+		s.servers, s.options = s.cluster.Nodes(), []redislock.Option{redislock.WithReplicas(1, patience)}
 	case "quorum":
 		s.quorum = true
-		s.servers, s.options = redisserver.StartMany(t, 3), []redislock.Option{redislock.WithNodeTimeout(soon)}
+		s.servers, s.options = redisserver.StartMany(t, 3), []redislock.Option{redislock.WithNodeTimeout(patience)}
 	default:
 		t.Fatalf("unknown kind of site %q", kind)
 	}
@@ -141,7 +141,7 @@ func enqueue(t *testing.T, lk *redislock.Locker, name string, opts ...redislock.
 	t.Helper()
 	ahead := inspect(t, lk, name).Waiters
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(t.Context(), name, time.Minute, opts...) })
-	require.True(t, eventually(soon, func() bool { return inspect(t, lk, name).Waiters > ahead }), "waiter did not queue")
+	require.True(t, eventually(func() bool { return inspect(t, lk, name).Waiters > ahead }), "waiter did not queue")
 	return func() *redislock.Lock {
 		t.Helper()
 		lock, err := wait(t)

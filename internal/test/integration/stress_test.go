@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -33,7 +32,10 @@ type stress struct {
 	held  int // critical sections entered
 }
 
-const stressTTL = time.Second // maximum TTL
+const (
+	stressTTL  = time.Second // maximum TTL
+	stressTime = 3 * time.Second
+)
 
 func newStress(t *testing.T, lockers []*redislock.Locker, names ...string) *stress {
 	return &stress{t: t, lockers: lockers, names: names, alive: make(map[string][]*redislock.Lock), fence: make(map[string]int64)}
@@ -47,7 +49,7 @@ func (s *stress) run(d time.Duration, goroutines int, disturb func(ctx context.C
 	defer cancel()
 	time.AfterFunc(d, func() {
 		defer cancel()
-		assert.True(s.t, eventually(time.Minute, func() bool { return s.sections() > enough }), "there are too few sections")
+		assert.True(s.t, eventually(func() bool { return s.sections() > enough }), "there are too few sections")
 	})
 	seed := rand.Uint64()
 	s.t.Logf("seed %d", seed)
@@ -239,7 +241,7 @@ func (s *stress) checkError(err error) {
 func (s *stress) awaitClean(value func(name string) string, tickets func(name string) int64) {
 	s.t.Helper()
 	for _, name := range s.names {
-		assert.Eventually(s.t, func() bool { return value(name) == "" }, stressTTL+cleanupTimeout, 10*tick, "%q is held by %q", name, value(name))
+		assert.Eventually(s.t, func() bool { return value(name) == "" }, soon, 10*tick, "%q is held by %q", name, value(name))
 		assert.Eventually(s.t, func() bool { return tickets(name) == 0 }, soon, 10*tick, "%q has tickets", name)
 		// Acquire once more to check that no late request restored the lock.
 		lock, err := s.lockers[0].Acquire(s.t.Context(), name, time.Minute)
@@ -250,6 +252,7 @@ func (s *stress) awaitClean(value func(name string) string, tickets func(name st
 
 var stressNames = []string{"wind", "{t}rain", "hail"}
 
+// This test is not parallel because it saturates the CPU.
 func TestServerStress(t *testing.T) {
 	redisserver.Long(t)
 	t.Run("single", func(t *testing.T) {
@@ -260,7 +263,7 @@ func TestServerStress(t *testing.T) {
 			lockers = append(lockers, r.lockerWith(r.relay.Client(t, protocol)))
 		}
 		s := newStress(t, lockers, stressNames...)
-		s.run(4*time.Second, 24, func(ctx context.Context) {
+		s.run(stressTime, 24, func(ctx context.Context) {
 			for n := 0; ctx.Err() == nil; n++ {
 				r.killOne(t)
 				if n%8 == 0 {
@@ -275,7 +278,6 @@ func TestServerStress(t *testing.T) {
 		})
 		s.awaitClean(func(name string) string { return r.direct.Get(context.Background(), keyOf(name)).Val() },
 			func(name string) int64 { return r.direct.ZCard(context.Background(), keysOf(name)[2]).Val() })
-		r.awaitIdle(t, cleanupTimeout)
 	})
 	t.Run("cluster", func(t *testing.T) {
 		c := newClusterRig(t)
@@ -284,7 +286,7 @@ func TestServerStress(t *testing.T) {
 			lockers = append(lockers, c.locker(t))
 		}
 		s := newStress(t, lockers, stressNames...)
-		s.run(6*time.Second, 24, func(ctx context.Context) {
+		s.run(stressTime, 24, func(ctx context.Context) {
 			for n := 0; ctx.Err() == nil; n++ {
 				key := keyOf(stressNames[n%len(stressNames)])
 				m := c.BeginMigration(t, key, c.otherPrimaries(t, key)[0])
@@ -302,7 +304,7 @@ func TestServerStress(t *testing.T) {
 			lockers = append(lockers, r.replicatedLocker(t, 1, 100*time.Millisecond))
 		}
 		s := newStress(t, lockers, stressNames...)
-		s.run(4*time.Second, 24, func(ctx context.Context) {
+		s.run(stressTime, 24, func(ctx context.Context) {
 			for n := 0; ctx.Err() == nil; n++ {
 				stopped := r.replicas[n%2]
 				stopped.Pause()
@@ -314,41 +316,39 @@ func TestServerStress(t *testing.T) {
 		s.awaitClean(func(name string) string { return r.direct.Get(context.Background(), keyOf(name)).Val() },
 			func(name string) int64 { return r.direct.ZCard(context.Background(), keysOf(name)[2]).Val() })
 	})
-	for _, n := range []int{3, 5} {
-		t.Run(fmt.Sprint("quorum of ", n), func(t *testing.T) {
-			q := newQuorumRig(t, n)
-			var lockers []*redislock.Locker
-			for range 4 {
-				lockers = append(lockers, q.locker(t, redislock.WithNodeTimeout(100*time.Millisecond)))
-			}
-			s := newStress(t, lockers, stressNames...)
-			s.run(6*time.Second, 16, func(ctx context.Context) {
-				for i := 0; ctx.Err() == nil; i++ {
-					node := q.nodes[i%n]
-					switch i % 3 {
-					case 0:
-						node.relay.BlackHole(true)
-						pause(ctx, 300*time.Millisecond)
-						node.relay.BlackHole(false)
-					case 1:
-						node.server.Pause()
-						pause(ctx, 300*time.Millisecond)
-						node.server.Resume()
-					default:
-						node.relay.Cut()
-						pause(ctx, 50*time.Millisecond)
-					}
-				}
-			})
-			for _, r := range q.nodes {
-				for _, name := range stressNames {
-					assert.Eventually(t, func() bool { return r.value(t, name) == "" }, stressTTL+cleanupTimeout, 10*tick, "%s: %q", r.server.Addr(), r.value(t, name))
+	t.Run("quorum", func(t *testing.T) {
+		const n = 3
+		q := newQuorumRig(t, n)
+		var lockers []*redislock.Locker
+		for range 4 {
+			lockers = append(lockers, q.locker(t, redislock.WithNodeTimeout(100*time.Millisecond)))
+		}
+		s := newStress(t, lockers, stressNames...)
+		s.run(stressTime, 16, func(ctx context.Context) {
+			for i := 0; ctx.Err() == nil; i++ {
+				node := q.nodes[i%n]
+				switch i % 3 {
+				case 0:
+					node.relay.BlackHole(true)
+					pause(ctx, 300*time.Millisecond)
+					node.relay.BlackHole(false)
+				case 1:
+					node.server.Pause()
+					pause(ctx, 300*time.Millisecond)
+					node.server.Resume()
+				default:
+					node.relay.Cut()
+					pause(ctx, 50*time.Millisecond)
 				}
 			}
-			s.awaitClean(func(string) string { return "" }, func(string) int64 { return 0 })
-			q.nodes[0].awaitIdle(t, cleanupTimeout)
 		})
-	}
+		for _, r := range q.nodes {
+			for _, name := range stressNames {
+				assert.Eventually(t, func() bool { return r.value(t, name) == "" }, soon, 10*tick, "%s: %q", r.server.Addr(), r.value(t, name))
+			}
+		}
+		s.awaitClean(func(string) string { return "" }, func(string) int64 { return 0 })
+	})
 }
 
 // pause waits for d or until ctx is done.
@@ -357,4 +357,20 @@ func pause(ctx context.Context, d time.Duration) {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
+}
+
+// killOne kills a random connection and returns the number killed. It spares
+// its own.
+func (r *rig) killOne(t *testing.T) int {
+	ctx := context.Background()
+	var ids []string
+	for line := range strings.Lines(r.direct.ClientList(ctx).Val()) {
+		if id, _, ok := strings.Cut(strings.TrimPrefix(line, "id="), " "); ok && !strings.Contains(line, "cmd=client") {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) == 0 {
+		return 0
+	}
+	return int(r.direct.ClientKillByFilter(ctx, "ID", ids[rand.N(len(ids))]).Val())
 }

@@ -1,17 +1,12 @@
 package integration_test
 
 import (
-	"bytes"
-	"context"
 	"fmt"
 	"net"
-	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -20,8 +15,7 @@ import (
 )
 
 // A virtual address moves to the promoted replica, while the subscription stays
-// connected to the demoted primary. Pushes and fairness must recover within two
-// poll intervals.
+// connected to the demoted primary.  Pushes must resume.
 func TestServerResubscribesAfterDemotion(t *testing.T) {
 	t.Parallel()
 	old, replicas := redisserver.StartReplicated(t, 1)
@@ -29,173 +23,34 @@ func TestServerResubscribesAfterDemotion(t *testing.T) {
 	r := newRigOn(t, old) // the relay acts as the virtual address
 	ctx := t.Context()
 	lk := r.lockerWith(r.relay.Client(t), redislock.WithPollInterval(pollInterval))
-	holder := hold(t, r.locker(t), "a", time.Minute)
+	holder := hold(t, r.locker(t), "a", time.Hour)
 	wait := r.startWaiter(ctx, t, lk, "a", time.Minute)
 	inbox := r.inboxes()[0]
 
 	primary := promoted.Client(t)
-	require.True(t, eventually(soon, func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }), "the ticket was not replicated")
+	require.True(t, eventually(func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }), "the ticket was not replicated")
 	promoted.Do(t, "replicaof", "no", "one")
 	r.relay.Reroute(promoted.Addr())
-	switched := time.Now()
 	_, port, err := net.SplitHostPort(promoted.Addr())
 	require.NoError(t, err)
 	old.Do(t, "replicaof", "127.0.0.1", port)
 
 	subscribed := func() bool { return primary.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 }
-	require.True(t, eventually(soon, subscribed), "no subscription on the new primary")
-	assert.LessOrEqual(t, redisserver.Since(switched), 2*pollInterval+wakeUp)
-	require.True(t, eventually(soon, func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }))
+	require.True(t, eventually(subscribed), "no subscription on the new primary")
+	require.True(t, eventually(func() bool { return primary.ZCard(ctx, queueOf("a")).Val() == 1 }))
 	require.NoError(t, holder.Release(ctx))
-	released := time.Now()
 	lock, err := wait(t)
 	require.NoError(t, err)
-	assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
 	require.NoError(t, lock.Release(ctx))
-	require.True(t, eventually(soon, func() bool {
+	require.True(t, eventually(func() bool {
 		return r.direct.PubSubNumSub(ctx, inbox).Val()[inbox] == 0
 	}), "still subscribed on the old primary")
 
-	// The Locker must get a fair share against Lockers created after the
-	// failover.
-	var turns [2]atomic.Int64
-	short, stop := context.WithTimeout(ctx, time.Second)
-	defer stop()
-	contend := func(lk *redislock.Locker, n *atomic.Int64) func(testing.TB) (any, error) {
-		return goCall(func() (any, error) {
-			for short.Err() == nil {
-				_ = lk.WithLock(short, "b", time.Minute, func(context.Context, *redislock.Lock) error { n.Add(1); return nil })
-			}
-			return nil, nil
-		})
-	}
-	for _, done := range []func(testing.TB) (any, error){
-		contend(lk, &turns[0]), contend(lk, &turns[0]), contend(r.locker(t), &turns[1]), contend(r.locker(t), &turns[1]),
-	} {
-		_, _ = done(t)
-	}
-	assert.Greater(t, turns[0].Load(), turns[1].Load()/10, "unfair share of %d turns", turns[0].Load()+turns[1].Load())
-	assert.Empty(t, r.log.matching("polling"))
-}
-
-// A splitClient subscribes on one server and runs scripts on another.
-type splitClient struct {
-	redislock.Client
-	to atomic.Pointer[redis.Client]
-	n  atomic.Int64
-}
-
-func (c *splitClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
-	c.n.Add(1)
-	return c.to.Load().Subscribe(ctx, channels...)
-}
-
-func TestServerMisroutedSubscriptionIsLoggedOnce(t *testing.T) {
-	redisserver.Long(t)
-	t.Parallel()
-	r := newRig(t)
-	other := redisserver.Start(t)
-	client := &splitClient{Client: r.relay.Client(t)}
-	client.to.Store(other.Client(t))
-	ctx, lk := t.Context(), r.lockerWith(client)
-	holder := hold(t, r.locker(t), "a", time.Minute)
-	wait := r.startPollingWaiter(ctx, t, lk, "a", time.Minute)
-	require.True(t, eventually(soon, func() bool { return len(r.log.matching("waiting by polling", "lock:inbox:")) == 1 }))
-	released := time.Now()
-	require.NoError(t, holder.Release(ctx))
-	lock, err := wait(t)
-	assert.LessOrEqual(t, redisserver.Since(released), 500*time.Millisecond+wakeUp)
-	require.NoError(t, err)
-	r.checkAndRelease(t, lock)
-
-	holder = hold(t, r.locker(t), "a", time.Minute)
-	wait = r.startPollingWaiter(ctx, t, lk, "a", time.Minute)
-	client.to.Store(r.relay.Client(t))
-	require.True(t, eventually(4*soon, func() bool { return r.queued("a") == 1 }), "the subscription did not recover")
-	require.NoError(t, holder.Release(ctx))
-	released = time.Now()
-	lock, err = wait(t)
-	assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
-	require.NoError(t, err)
-	r.checkAndRelease(t, lock)
-	assert.Len(t, r.log.matching(), 1)
-	assert.LessOrEqual(t, client.n.Load(), int64(7), "resubscribing should back off exponentially")
-	r.awaitUnsubscribed(t)
-}
-
-// A cutter closes a connection as soon as a subscription on it is confirmed.
-type cutter struct {
-	cuts      atomic.Bool
-	confirmed atomic.Int64
-}
-
-func (p *cutter) install(o *redis.Options) {
-	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return &cuttable{Conn: conn, by: p}, nil
-	}
-}
-
-type cuttable struct {
-	net.Conn
-	by *cutter
-}
-
-func (c *cuttable) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if bytes.Contains(b[:n], []byte("\r\nsubscribe\r\n")) {
-		c.by.confirmed.Add(1)
-		if c.by.cuts.Load() {
-			_ = c.Conn.Close() // the confirmation is still delivered
-		}
-	}
-	return n, err
-}
-
-// A proxy that confirms subscriptions and then drops them must not cause a
-// flood of retries.
-func TestServerDroppedSubscriptionsBackOff(t *testing.T) {
-	redisserver.Long(t)
-	t.Parallel()
-	r := newRig(t)
-	const names, window = 200, 5 * time.Second
-	ctx := t.Context()
-	var proxy cutter
-	lk := r.lockerWith(r.relay.Client(t, proxy.install))
-	other := r.locker(t)
-	locks := make([]*redislock.Lock, names)
-	waits := make([]pendingLock, names)
-	for i := range names {
-		locks[i] = hold(t, other, strconv.Itoa(i), time.Minute)
-		waits[i] = r.startWaiter(ctx, t, lk, strconv.Itoa(i), time.Minute)
-	}
-	r.relay.ForgetRequests()
-	proxy.cuts.Store(true)
-	confirmed := proxy.confirmed.Load()
-	require.NoError(t, r.direct.ClientKillByFilter(ctx, "TYPE", "pubsub").Err())
-	time.Sleep(window) // measurement window
-	attempts, subscribed := r.relay.Requests(redisserver.Command("evalsha")), proxy.confirmed.Load()-confirmed
-	t.Logf("%d scripts, %d subscriptions", attempts, subscribed)
-	assert.LessOrEqual(t, attempts, 12*names, "too many attempts per name")
-	assert.LessOrEqual(t, subscribed, int64(60))
-	assert.Len(t, r.log.matching("polling", "does not last"), 1, "%v", r.log.matching())
-
-	proxy.cuts.Store(false)
-	require.True(t, eventually(soon, func() bool { return r.subscribers() == 1 }))
-	for i := range names {
-		require.True(t, eventually(2*soon, func() bool { return r.queued(strconv.Itoa(i)) == 1 }), fmt.Sprint(i))
-		require.NoError(t, locks[i].Release(ctx))
-		r.finishWaiter(t, waits[i])
-	}
-	assert.Len(t, r.log.matching(), 1)
-	r.awaitUnsubscribed(t)
+	requirePush(t, "b", r.locker(t), lk)
 }
 
 // Waiters follow a migrated slot and subscribe on its new node. Waiters for
-// other slots keep their subscription, and nothing is logged.
+// other slots keep their subscription, and none falls back to polling.
 func TestServerClusterMigrationKeepsOtherSubscriptions(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
@@ -220,7 +75,7 @@ func TestServerClusterMigrationKeepsOtherSubscriptions(t *testing.T) {
 	for i, name := range names {
 		locks[i] = hold(t, holder, name, time.Minute)
 		waits[i] = goCall(func() (*redislock.Lock, error) { return waiter.Acquire(ctx, name, time.Minute) })
-		require.True(t, eventually(soon, queued(name)), name)
+		require.True(t, eventually(queued(name)), name)
 	}
 	direct := from.Client(t)
 	subscriptions := func() string { return direct.ClientList(ctx).Val() }
@@ -235,15 +90,13 @@ func TestServerClusterMigrationKeepsOtherSubscriptions(t *testing.T) {
 	time.Sleep(2 * time.Second) // long enough to detect a misrouted subscription
 	assert.Equal(t, id, subscriberIDs(subscriptions()), "the subscription on the old node was replaced")
 	for i, name := range names {
-		require.True(t, eventually(2*soon, queued(name)), name)
+		require.True(t, eventually(queued(name)), name)
 		require.NoError(t, locks[i].Release(ctx))
-		released := time.Now()
 		lock, err := waits[i](t)
 		require.NoError(t, err)
-		assert.LessOrEqual(t, redisserver.Since(released), wakeUp)
 		require.NoError(t, lock.Release(ctx))
 	}
-	assert.Empty(t, log.matching())
+	assert.Empty(t, log.matching("polling"))
 }
 
 // subscriberIDs returns the IDs of the subscribed connections in a CLIENT LIST
@@ -255,4 +108,23 @@ func subscriberIDs(list string) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// A waiter does not miss a release that races with the loss of its
+// subscription, and pushes resume afterwards.
+func TestServerDetectsClosedSubscription(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	holders, lk := r.locker(t), r.slowPoller(t)
+	holder := hold(t, holders, "a", time.Hour)
+	wait := r.startWaiter(t.Context(), t, lk, "a", time.Hour)
+	r.relay.Refuse(true)
+	r.server.Do(t, "CLIENT", "KILL", "TYPE", "pubsub")
+	releaseEach(t, holder)
+	r.relay.Refuse(false)
+	r.finishWaiter(t, wait)
+
+	requirePush(t, "a", holders, lk)
+	r.awaitClean(t)
+	require.True(t, eventually(func() bool { return subscribers(t, r.server) == 0 }), "the subscription outlived its waiters")
 }

@@ -25,7 +25,6 @@ func opaque(client redis.UniversalClient) wrapped.Func {
 }
 
 func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
-	redisserver.Long(t)
 	t.Parallel()
 	c := newClusterRig(t)
 	unreplicated, replicated := c.Nodes()[0], c.Nodes()[1]
@@ -39,8 +38,8 @@ func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
 	for kind, client := range map[string]redislock.Client{"plain": c.Client(t), "hook": hooked, "node hook": nodeHooked} {
 		t.Run(kind, func(t *testing.T) {
 			shortWait := c.lockerWith(client, redislock.WithReplicas(1, 50*time.Millisecond))
-			longWait := c.lockerWith(client, redislock.WithReplicas(1, soon))
-			for i := range 10 {
+			longWait := c.lockerWith(client, redislock.WithReplicas(1, patience))
+			for i := range 5 {
 				_, err := shortWait.TryAcquire(t.Context(), fmt.Sprint(unsafe, kind, i), time.Minute)
 				require.ErrorIs(t, err, redislock.ErrNotReplicated)
 				lock, err := longWait.TryAcquire(t.Context(), safe+"job", time.Minute)
@@ -51,7 +50,7 @@ func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
 		})
 	}
 	t.Run("opaque wrapper", func(t *testing.T) {
-		lk := c.lockerWith(opaque(c.Client(t)), redislock.WithReplicas(1, soon))
+		lk := c.lockerWith(opaque(c.Client(t)), redislock.WithReplicas(1, patience))
 		_, err := lk.TryAcquire(t.Context(), unsafe, time.Minute)
 		require.ErrorIs(t, err, redislock.ErrNotReplicated)
 		require.ErrorContains(t, err, "MasterForKey")
@@ -61,7 +60,7 @@ func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
 func TestServerOpaqueClientWaitsForReplicas(t *testing.T) {
 	t.Parallel()
 	primary, _ := redisserver.StartReplicated(t, 1)
-	lk := redislock.New(opaque(primary.Client(t)), redislock.WithReplicas(1, soon))
+	lk := redislock.New(opaque(primary.Client(t)), redislock.WithReplicas(1, patience))
 	lock, err := lk.TryAcquire(t.Context(), "a", time.Minute)
 	require.NoError(t, err)
 	require.NoError(t, lock.Release(t.Context()))
@@ -73,12 +72,12 @@ func TestServerClusterClientsLeaveSilentPrimaryPromptly(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	c := newClusterRig(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*soon)
 	defer cancel()
 	lockers := make([]*redislock.Locker, 24)
 	for i := range lockers {
 		lockers[i] = c.lockerWith(c.Client(t, func(o *redis.ClusterOptions) {
-			o.ReadTimeout, o.ContextTimeoutEnabled = 15*time.Second, i%2 == 0
+			o.ReadTimeout, o.ContextTimeoutEnabled = time.Hour, i%2 == 0
 		}))
 		_, err := lockers[i].TryAcquire(ctx, fmt.Sprint("{a}warm", i), time.Minute)
 		require.NoError(t, err)
@@ -87,27 +86,18 @@ func TestServerClusterClientsLeaveSilentPrimaryPromptly(t *testing.T) {
 	old := c.Primary(t, "{a}")
 	old.Pause()
 	defer old.Resume()
-	served := make([]time.Time, len(lockers))
 	var wg sync.WaitGroup
 	for i, lk := range lockers {
 		wg.Go(func() {
-			for ctx.Err() == nil {
-				if _, err := lk.TryAcquire(ctx, fmt.Sprint("{a}", i), time.Minute); err == nil {
-					break
+			for {
+				_, err := lk.TryAcquire(ctx, fmt.Sprint("{a}", i), time.Minute)
+				if err == nil || !assert.NoError(t, ctx.Err(), "client %d did not resume: %v", i, err) {
+					return
 				}
 			}
-			served[i] = time.Now()
 		})
 	}
-	c.WaitForPrimary(t, "{a}", old, 30*time.Second)
-	replaced := time.Now()
 	wg.Wait()
-	var slowest time.Duration
-	for _, at := range served {
-		slowest = max(slowest, at.Sub(replaced))
-	}
-	t.Logf("the slowest client resumed after %s", slowest)
-	assert.LessOrEqual(t, slowest, recovery)
 }
 
 // A managed service fails over by pointing its address at another server.

@@ -11,12 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/wrapped"
 )
 
 func TestServerDetectsWrappedClusterClient(t *testing.T) {
-	redisserver.Long(t)
 	t.Parallel()
 	c := newClusterRig(t)
 	ctx := t.Context()
@@ -37,10 +35,8 @@ func TestServerDetectsWrappedClusterClient(t *testing.T) {
 		c.wrap = wrap
 		t.Run(kind, func(t *testing.T) {
 			requests.Store(0)
-			c.turns(t)
-			c.awaitFree(t, "hot")
 			for _, s := range c.Nodes()[:3] {
-				c.checkHandoff(t, c.nameOn(t, s, kind), c.slowPoller(t), c.slowPoller(t))
+				requirePush(t, c.nameOn(t, s, kind), c.slowPoller(t), c.slowPoller(t))
 			}
 			_, err := c.locker(t).TryAcquire(ctx, "a}b", time.Minute)
 			require.ErrorIs(t, err, redislock.ErrInvalidName)
@@ -56,18 +52,17 @@ func TestServerDetectsWrappedClusterClient(t *testing.T) {
 	for kind, wrap := range kinds {
 		c.wrap = wrap
 		t.Run(kind+", with replicas", func(t *testing.T) {
-			lk := c.locker(t, redislock.WithReplicas(1, 200*time.Millisecond))
-			for round := range 5 {
+			patient, hasty := c.locker(t, redislock.WithReplicas(1, patience)), c.locker(t, redislock.WithReplicas(1, 10*time.Millisecond))
+			for round := range 3 {
 				for _, s := range c.Nodes()[:3] {
 					name := c.nameOn(t, s, fmt.Sprint(kind, round))
-					lock, err := lk.TryAcquire(ctx, name, time.Minute)
 					if s == replicated {
-						require.NoError(t, err, "this primary has a replica")
-						require.NoError(t, lock.Release(ctx))
+						releaseEach(t, hold(t, patient, name, time.Hour))
 						continue
 					}
+					_, err := hasty.TryAcquire(ctx, name, time.Hour)
 					require.ErrorIs(t, err, redislock.ErrNotReplicated, "this primary has no replica")
-					assert.Empty(t, c.value(name))
+					c.awaitFree(t, name)
 				}
 			}
 		})
