@@ -41,16 +41,18 @@ check_pin() {
 		warn "the library has changed since $module pinned it: run make pin"
 }
 
+# step_apidiff keeps the release at a fixed path, where the build cache knows it.
 step_apidiff() {
-	mkdir "$tmp/release"
-	git archive "$LAST_RELEASE" | tar -x -C "$tmp/release"
-	in_modules "$(cd "$tmp/release" && published_modules | grep -v '^./cmd/')" check_api
+	local release=$cache/release-$LAST_RELEASE
+	mkdir -p "$release"
+	git archive "$LAST_RELEASE" | tar -x -C "$release"
+	in_modules "$(cd "$release" && published_modules | grep -v '^./cmd/')" check_api
 }
 
 check_api() {
 	local apidiff changes path=$LIBRARY${module#.}
 	apidiff=$(tool "$APIDIFF")
-	env -C "$tmp/release/$module" "$apidiff" -m -w "$tmp/api" "$path"
+	env -C "$release/$module" "$apidiff" -m -w "$tmp/api" "$path"
 	# apidiff exits with status 0 even when it finds incompatible changes.
 	changes=$("$apidiff" -m -incompatible "$tmp/api" "$path" 2> >(grep -v '^Ignoring internal' >&2))
 	[ -z "$changes" ] || fail "incompatible changes:"$'\n'"$changes"

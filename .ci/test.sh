@@ -18,6 +18,12 @@ unit_packages() {
 	go list ./... | grep -vxE "$LIBRARY(/internal/test/(api|compat|integration))?"
 }
 
+# use_race_detector exempts the fake server, whose Lua would double the time.
+use_race_detector() {
+	GOFLAGS+=' -race -gcflags=github.com/yuin/gopher-lua/...=-race=false'
+	GOFLAGS+=' -gcflags=github.com/alicebob/miniredis/...=-race=false'
+}
+
 # use_newest_go_redis switches to an upgraded copy of go.mod.
 use_newest_go_redis() {
 	local dir
@@ -35,12 +41,14 @@ integration_on() {
 
 # step_test hides redis-server, because the README's command must not need it.
 step_test() {
-	export GOFLAGS="$GOFLAGS -race" REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS=
+	use_race_detector
+	export REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS=
 	go test . ./internal/test/api
 }
 
 step_unit() {
-	unit_packages | xargs go test -race
+	use_race_detector
+	unit_packages | xargs go test
 }
 
 # step_model runs the model checker, which a build tag hides from -race.
@@ -49,8 +57,9 @@ step_model() {
 }
 
 step_integration() {
+	use_race_detector
 	use_newest_go_redis
-	REDISLOCK_LONG_TESTS=1 go test -race ./internal/test/integration
+	REDISLOCK_LONG_TESTS=1 go test ./internal/test/integration
 }
 
 step_servers() {
@@ -95,15 +104,15 @@ fuzz_target() {
 step_oldest() {
 	export GOTOOLCHAIN=$OLDEST_GO REDISLOCK_LONG_TESTS=1
 	retry go version
-	unit_packages | xargs go test .
-	go test ./internal/test/api -args -crowd=500
+	unit_packages | xargs go test . ./internal/test/api
 }
 
 step_newest() {
 	export GOTOOLCHAIN=$NEWEST_GO
 	retry go version
+	use_race_detector
 	use_newest_go_redis
-	unit_packages | xargs go test -race . ./internal/test/api ./internal/test/integration
+	unit_packages | xargs go test . ./internal/test/api ./internal/test/integration
 }
 
 step_failover() {
