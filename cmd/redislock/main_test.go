@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -57,7 +56,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(echoVariable) != "" {
 		os.Exit(echoSignals())
 	}
-	raiseParallelism()
+	redisserver.SetDefaultParallelism(16)
 	resetIgnoredSignals()
 	var err error
 	if binDir, err = os.MkdirTemp("", "redislock"); err != nil {
@@ -77,17 +76,6 @@ func resetIgnoredSignals() {
 		if signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
-	}
-}
-
-// raiseParallelism raises the default of -parallel, because the tests mostly
-// wait.
-func raiseParallelism() {
-	flag.Parse()
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
-	if !given {
-		_ = flag.Set("test.parallel", "8") // go test defines it
 	}
 }
 

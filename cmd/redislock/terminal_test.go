@@ -177,7 +177,7 @@ func TestCtrlZAndResume(t *testing.T) {
 
 func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 	t.Parallel()
-	url, work := startMiniredis(t), filepath.Join(t.TempDir(), "work")
+	server, work := startMock(t, nil), filepath.Join(t.TempDir(), "work")
 	done := func() int64 {
 		info, err := os.Stat(work)
 		if err != nil {
@@ -185,13 +185,13 @@ func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 		}
 		return info.Size()
 	}
-	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
+	s := startOnTerminal(t, server.Addr(), "bash", "--norc", "--noediting", "-i")
 	s.send("redislock run -ttl " + shortLease.String() + " a -- sh -c 'while :; do echo >>" + work + "; done'\n")
 	require.Eventually(t, func() bool { return done() > 0 }, waitTimeout, pollInterval)
 	s.send("\x1a")
 	s.waitFor("]+  Stopped") // the path contains "Stopped" too
 	before := done()
-	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, pollInterval)
+	require.Eventually(t, func() bool { return !server.Exists("lock:a") }, waitTimeout, pollInterval)
 	s.send("fg; echo status $?\n")
 	s.waitFor("status 74")
 	require.Equal(t, before, done())
@@ -201,11 +201,11 @@ func TestJobStoppedPastLeaseNeverResumes(t *testing.T) {
 // terminal from the background would.
 func TestJobStoppedAtStartNeverResumes(t *testing.T) {
 	t.Parallel()
-	url, dir := startMiniredis(t), t.TempDir()
-	s := startOnTerminal(t, url, "bash", "--norc", "--noediting", "-i")
+	server, dir := startMock(t, nil), t.TempDir()
+	s := startOnTerminal(t, server.Addr(), "bash", "--norc", "--noediting", "-i")
 	s.send("cd " + dir + "; redislock run -ttl " + shortLease.String() + " a -- sh -c 'kill -STOP 0; echo >resumed'\n")
 	s.waitFor("]+  Stopped")
-	require.Eventually(t, func() bool { return invoke(t, url, "show", "a").wait() == 1 }, waitTimeout, pollInterval)
+	require.Eventually(t, func() bool { return !server.Exists("lock:a") }, waitTimeout, pollInterval)
 	s.send("fg; echo status $?\n")
 	s.waitFor("status 74")
 	require.NoFileExists(t, filepath.Join(dir, "resumed"))
