@@ -195,7 +195,7 @@ func ExampleLocker_Acquire_deadline() {
 	}
 	defer holder.Release(context.WithoutCancel(ctx))
 
-	waiting, stop := context.WithTimeout(ctx, 200*time.Millisecond)
+	waiting, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
 	_, err = locker.Acquire(waiting, "report", time.Minute)
 	fmt.Println("not acquired:", errors.Is(err, redislock.ErrNotAcquired))

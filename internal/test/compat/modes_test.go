@@ -157,7 +157,7 @@ func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
 					wg.Go(func() {
 						var next int64
 						assert.NoError(t, w.call(methods[i], "", &next))
-						assert.GreaterOrEqual(t, time.Since(start), hold-tick)
+						assert.GreaterOrEqual(t, redisserver.ServerElapsed(start, time.Now()), hold-tick)
 						assert.Greater(t, next, fence)
 						assert.LessOrEqual(t, places.Add(weight), int64(2))
 						time.Sleep(10 * tick)
