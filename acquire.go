@@ -24,28 +24,28 @@ import (
 //
 // Acquire returns within 50 ms of the end of ctx. The error then matches
 // ctx.Err(), and also [ErrNotAcquired] if the lock was last seen held. A failed
-// call leaves no lock behind. It withdraws from Redis before it returns if
-// there is time, and otherwise in the background; see [Locker.Drain].
-// Withdrawing takes one or two round trips. If Redis is down for up to 15
-// seconds, the withdrawal completes about a second after Redis returns.
+// call leaves no lock behind. It removes its place in the queue, and any lock
+// that it was granted meanwhile. That happens before it returns if there is
+// time, and otherwise in the background, where it is retried through an outage;
+// see [Locker.Drain].
 //
 // Calls on one Locker are served in order of arrival, and Lockers take turns.
-// Only while calls keep running out of time although the lock keeps moving, a
-// call may be passed over for one with more time left, and one that has used
-// half of its time may let other processes go first. It still waits until its
-// limit.
+// The exception is overload, when calls keep running out of time although the
+// lock keeps changing hands. A call with little time left may then be passed
+// over, for the sake of calls that can still use the lock. It still waits until
+// its limit.
 //
-// A release hands the lock directly to the next waiter, which also checks Redis
-// when the holder's lease ends and at least once per [WithPollInterval]. If
-// Redis denies subscriptions, it polls. A wait with a deadline or WithWait checks
-// shortly before it ends, so it does not fail on a name that has been free for a
-// tenth of its limit, or for 250 ms if that is longer.
+// A release hands the lock directly to the next waiter, and tells it through
+// pub/sub. The waiter also checks Redis when the holder's lease ends, and at
+// least once per [WithPollInterval]. If Redis denies subscriptions, it polls. A
+// wait with a deadline or WithWait checks shortly before it ends. So it does
+// not fail on a name that has been free for a tenth of its limit, or for 250 ms
+// if that is longer.
 //
 // Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
-// once. A first request that fails in transit is sent up to three times, each
-// limited by the client's timeouts and by ttl, clamped to between 1 and 5
-// seconds. Once Acquire has seen the lock held, it waits out any outage,
-// including rejected credentials.
+// once. A first request that fails in transit is sent up to three times. Each
+// has a timeout for its reply, which docs/usage.md lists. Once Acquire has seen
+// the lock held, it waits out any outage, including rejected credentials.
 //
 // An invalid name returns [ErrInvalidName] and a ttl below [MinTTL] returns
 // [ErrInvalidTTL], without contacting Redis. Every method caps ttl at 100
@@ -56,8 +56,8 @@ func (lk *Locker) Acquire(ctx context.Context, name string, ttl time.Duration, o
 
 // TryAcquire acquires the named lock with a lease of ttl without waiting for
 // it. It returns [ErrNotAcquired] if the lock is held or another process is
-// ahead in the queue. A shared request inside [Locker.WithLock] for the same
-// name returns [ErrDeadlock].
+// ahead in the queue. Inside [Locker.WithLock] for the same name, an exclusive
+// request returns ErrNotAcquired too, and a shared one [ErrDeadlock].
 //
 // It takes one round trip, or up to three if requests fail in transit. Like
 // [Locker.Acquire], it returns within 50 ms of the end of ctx and leaves no lock

@@ -23,19 +23,18 @@ const MaxNames = 100_000
 // them. The order of names does not matter, and duplicates are ignored. Calls
 // with overlapping names cannot deadlock.
 //
-// Free names are acquired 256 at a time, or 32 on a quorum, so ttl and any time
-// limit must allow for the size of the set. With WithWait(0), one name goes
-// ahead of the others, so that exactly one of several simultaneous calls for
-// the same free set succeeds. A set that was busy the last time may take that
-// extra round trip too.
+// A large set takes several round trips, so ttl and any time limit must allow
+// for its size. With WithWait(0), exactly one of several simultaneous calls for
+// the same free set succeeds. That costs one more round trip, which a set that
+// was busy the last time may take too.
 //
 // AcquireAll waits for taken names one at a time, as [Locker.Acquire] does.
-// Meanwhile it may hold some of the others. It releases them if that one wait
-// takes longer than the whole call before it.
+// Meanwhile it may hold some of the others. It gives those back if the wait
+// drags on, so that one busy name does not tie up the rest.
 //
 // If no single wait exceeds W, AcquireAll waits at most (n+3)*W for n names,
-// however busy they are. Every lease has at least 90% of ttl left on return, if
-// one pass over the names takes less than 2% of it.
+// however busy they are. On return, every lease has at least 90% of ttl left,
+// provided that one request for each name takes less than 2% of ttl in total.
 //
 // ctx, the options and the errors are those of Acquire, and apply to the whole
 // set. [WithMinHold] and [WithMaxHold] count from the last grant. [Error.Key]

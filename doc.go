@@ -42,9 +42,12 @@
 //
 // # Tokens and leases
 //
-// A Lock is one acquisition. Its token, a random UUID, is stored at the key
-// prefix + name, as SET NX PX would store it. Other libraries that use this
-// command on the same key exclude, and are excluded by, this one.
+// A Lock is the handle of one acquisition. Its token, a random UUID, is stored
+// at the key prefix + name, as SET NX PX would store it. Other libraries that
+// use this command on the same key exclude, and are excluded by, this one.
+//
+// The fencing token, or fence, is unrelated to that token. It is a number that
+// grows with each acquisition of a name, and is not a secret.
 //
 // The lease is the time for which Redis keeps the key. The holder counts it
 // from before the request was sent and subtracts a margin; see [Lock.Until].
@@ -74,10 +77,10 @@
 // forward ends leases before their holders know. So does a failover or an atomic
 // slot migration to a server whose clock is ahead.
 //
-// When a grant is pushed to a waiter, the waiter uses the server's timestamp to
-// deduct the time in transit from the lease. It deducts too little if, since
-// its last request, the server's clock has stepped forward or run more than
-// 0.1% fast.
+// When a release hands the lock to a waiter, the lease starts before the waiter
+// hears of it. The waiter uses the server's timestamp to deduct that delay. It
+// deducts too little if, since its last request, the server's clock has stepped
+// forward or run more than 0.1% fast.
 //
 // In the process, a lock is valid only while both the wall clock and the
 // monotonic clock say so. Neither setting the clock back nor suspending the

@@ -15,8 +15,8 @@ import (
 // Info is the state of a name in Redis.
 //
 // A name can be taken without having a holder: during a [WithMinHold] period,
-// and for up to 250 ms after a lease expires, while waiters register again.
-// Held is then true and Token is empty.
+// and for a moment after a lease expires, while the waiters show that they are
+// alive. Held is then true and Token is empty.
 type Info struct {
 	Name     string        // without the prefix
 	Held     bool          // the name is taken, by this library or another

@@ -51,16 +51,16 @@ const listBatch = 64
 // than [MaxPattern], or than [MaxName] if it has no wildcards, yields
 // [ErrInvalidName] without contacting Redis.
 //
-// A pattern without wildcards takes one request. Any other scans every primary,
-// about a thousand keys at a time. Redis filters by the text before the first
-// wildcard and List matches the rest, so no pattern can block the server. A
-// name that stays taken throughout the iteration appears exactly once, unless a
-// cluster migrates its slot.
+// A pattern without wildcards takes one request. Any other scans every primary
+// in small steps. Redis filters by the text before the first wildcard and List
+// matches the rest, so no pattern can block the server. A name that stays taken
+// throughout the iteration appears exactly once, unless a cluster migrates its
+// slot.
 //
 // If ctx ends or Redis fails, the last element carries the error. Each element
 // can take as long as Inspect, or longer if Redis has many other keys. List
-// uses up to 64 goroutines and remembers the matching names until the iteration
-// ends.
+// inspects several names concurrently, and remembers the matching names until
+// the iteration ends.
 func (lk *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -163,10 +163,11 @@ func isUnlisted(err error) bool {
 // as soon as the holder's contexts have ended, so work that is slow to stop can
 // overlap with the next holder. Revoke also cancels a [WithMinHold] period.
 //
-// A holder with a watchdog finds out within a third of the TTL, or at once if
-// its Locker is this one or is waiting for any lock. A holder without a
-// watchdog may never find out, and another library never does; the name is then
-// freed when the lease ends. Use [Locker.Break] for a key without an expiry.
+// A holder with a watchdog finds out within a third of the TTL. It finds out at
+// once if it uses this Locker, or one that has a subscription because it is
+// waiting for some lock. A holder without a watchdog may never find out, and
+// another library never does; the name is then freed when the lease ends. Use
+// [Locker.Break] for a key without an expiry.
 //
 // Revoke returns the previous state of the lock, without the token. If the lock
 // is free, the error matches [ErrNotHeld]. Revoking a revoked lock succeeds. If
@@ -192,9 +193,9 @@ func (lk *Locker) Revoke(ctx context.Context, name string) (Info, error) {
 // token, and none of its calls affects the new holder.
 //
 // Break blocks and returns as [Locker.Revoke] does. Calling it again after an
-// error may break the next holder's lock. Retries within one call name the
-// value that Break saw first, so they spare the next holder unless it stores
-// the same value.
+// error may break the next holder's lock. The retries within one call do not,
+// because they remove only the value that Break saw first. A next holder that
+// stores the same value is the exception.
 func (lk *Locker) Break(ctx context.Context, name string) (Info, error) {
 	return lk.remove(ctx, opBreak, name, scripts["break"])
 }

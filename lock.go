@@ -142,9 +142,9 @@ func (l *Lock) Token() string {
 }
 
 // Fence returns the fencing token, which is greater than that of every earlier
-// acquisition of the same name. A resource that stores the greatest fence it
-// has seen and rejects smaller ones is safe from a holder that was paused past
-// its lease.
+// acquisition of the same name. The package comment states the one exception. A
+// resource that stores the greatest fence it has seen and rejects smaller ones
+// is safe from a holder that was paused past its lease.
 func (l *Lock) Fence() int64 {
 	if l.isZero() {
 		return 0
@@ -404,8 +404,8 @@ func (l *Lock) checkExtendable() error {
 // the handle has ended or is being released, Detach does nothing and returns
 // "".
 //
-// A renewal or Extend that has had no reply may still set the lease to its TTL,
-// without the new holder knowing.
+// A renewal or Extend that is still on its way may arrive after the Resume. It
+// then sets the lease to its own TTL, without the new holder knowing.
 func (l *Lock) Detach() string {
 	if l.isZero() || l.cause() != nil {
 		return ""

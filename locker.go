@@ -40,7 +40,7 @@ type Client interface {
 //
 // A Locker needs no closing. It runs goroutines only while requests, cleanup or
 // log and event delivery are in progress; a request may outlive its caller
-// until the client times out. While there are waiters, and for up to 4 seconds
+// until the client times out. While there are waiters, and for a few seconds
 // after, it keeps one subscription per server. While locks are held, it
 // compares the local clocks once a second.
 type Locker struct {
@@ -134,11 +134,11 @@ func New(client Client, opts ...Option) *Locker {
 // delay restarts by the longest TTL. Fences grow as long as each server keeps its
 // records or has a clock that is not behind the others.
 //
-// NewQuorum waits up to a second for the servers' run IDs (INFO server). A
-// silent server is asked again before its first vote. NewQuorum returns an error
-// if a server is listed twice or forbids INFO; if clients is empty or contains
-// nil, a [redis.Ring] or a [redis.ClusterClient], wrapped or not; and if
-// [WithReplicas] is given.
+// NewQuorum waits up to a second for the servers' run IDs (INFO server). It
+// uses them to detect two addresses of one server. A silent server is asked
+// again before its first vote. NewQuorum returns an error if a server is listed
+// twice or forbids INFO; if clients is empty or contains nil, a [redis.Ring] or
+// a [redis.ClusterClient], wrapped or not; and if [WithReplicas] is given.
 func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	if err := checkClients(clients); err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
@@ -261,16 +261,17 @@ type Finding struct {
 
 // Check tests whether the deployment is fit for locks. On every primary that
 // can hold the Locker's keys, it acquires, extends and releases a scratch lock,
-// tries each command that the scripts use, sends itself a push and reads INFO.
+// tries each command that the scripts use, publishes a message to itself and
+// reads INFO.
 //
 // An error means that exclusive locks do not work on some primary, or on too
 // many servers of a quorum, and names the cause. Findings are risks, and may
 // accompany an error. A sound deployment has none. Check cannot detect every
 // form of multi-primary replication, or a proxy that moves keys.
 //
-// Check takes about 20 round trips and returns within 50 ms of the end of ctx.
-// It emits no events and deletes its keys. If it is interrupted, they expire
-// within 11 seconds, plus twice the [WithReplicas] timeout.
+// Check takes about 20 round trips, and returns within 50 ms of the end of ctx.
+// It emits no events and deletes its keys. If it is interrupted, they soon
+// expire.
 func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 	found, err := lk.deployment.Check(ctx)
 	var findings []Finding
@@ -283,9 +284,10 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 	return findings, nil
 }
 
-// Drain waits until the releases and withdrawals that are running in the
-// background have finished. If ctx ends first, it returns an error that matches
-// ctx.Err(). Drain closes nothing and releases no held lock.
+// Drain waits for the work that earlier calls have left to the background:
+// their releases, and the removal of what a failed acquisition may have left in
+// Redis. If ctx ends first, it returns an error that matches ctx.Err(). Drain
+// closes nothing and releases no held lock.
 //
 // Call it during shutdown, after the last lock call has returned and before
 // closing the client. A canceled call returns within 50 ms, which may be too
@@ -293,8 +295,8 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 // slowest server has replied. Give ctx a timeout: cleanup on an unreachable
 // server can be retried for minutes, or for the lock's TTL if that is longer.
 //
-// On a quorum, Drain succeeds once a majority of the servers is clean. It then
-// waits up to a second for the others.
+// On a quorum, Drain succeeds once that work is done on a majority of the
+// servers. It then waits up to a second for the others.
 func (lk *Locker) Drain(ctx context.Context) error {
 	err := lk.pending.Drain(ctx)
 	if err == nil {

@@ -21,10 +21,10 @@ import (
 // Locks is a set of locks acquired by [Locker.AcquireAll] or
 // [Locker.WithLocks]. The set is held as long as all its locks are.
 //
-// Each operation on the set, including renewal, has at most 256 requests in
-// flight, or 32 per server of a quorum, so a large set does not starve other
-// locks. Its bookkeeping takes a few microseconds per name, which adds to any
-// documented time limit.
+// Each operation on the set, including renewal, keeps a limited number of
+// requests in flight, so a large set does not starve other locks. Its
+// bookkeeping takes a few microseconds per name, which adds to any documented
+// time limit.
 //
 // The methods are safe for concurrent use. On a nil or zero Locks they return
 // errors and do not panic.

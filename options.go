@@ -80,9 +80,9 @@ func WithPrefix(prefix string) Option {
 // to eight characters.
 //
 // Records reach the handler in order from a background goroutine, so a slow
-// handler delays no lock. A call waits up to 250 ms for its own record. Records
-// beyond a backlog of 32768 are counted and dropped, and a record whose handler
-// panics is lost.
+// handler delays no lock. A call waits briefly for its own record. If the
+// handler falls far behind, records are counted and dropped. A record whose
+// handler panics is lost.
 func WithLogger(logger *slog.Logger) Option {
 	return func(o *options) {
 		if logger != nil {
@@ -107,8 +107,8 @@ func WithLogger(logger *slog.Logger) Option {
 //
 // f runs after the event has taken effect and may call the Locker and its
 // locks. If it blocks, it delays only the reporting call or later background
-// events. If it panics, the panic is logged. Background events are dropped with
-// a warning once the backlog reaches 16384, but a lock's last event never is.
+// events. If it panics, the panic is logged. If it falls far behind, background
+// events are dropped with a warning, but a lock's last event never is.
 func WithObserver(f func(ctx context.Context, e Event)) Option {
 	return func(o *options) {
 		if f != nil {
@@ -134,9 +134,10 @@ func WithFenceRetention(d time.Duration) Option {
 // without checking Redis. The default is five seconds and the minimum 10 ms. It
 // panics unless d is positive.
 //
-// Checks detect what no push announces, such as a key that was deleted or
-// released by another library. A waiter pauses for as long as it has already
-// waited, at least 100 ms, but never past d or the end of the holder's lease.
+// A release by this package notifies the next waiter. Checks detect everything
+// else, such as a key that was deleted or released by another library. They are
+// frequent at first and slow down as the wait goes on. A waiter also checks
+// when the holder's lease ends.
 func WithPollInterval(d time.Duration) Option {
 	mustBePositive("WithPollInterval", d)
 	d = min(max(d, transport.MinBackoff), protocol.MaxLease)
@@ -149,13 +150,13 @@ func WithPollInterval(d time.Duration) Option {
 // ReadTimeout; Redis may overrun it by 100 ms. A quorum does not support this
 // option.
 //
-// It narrows the window in which a failover loses a lock but does not close it:
-// another replica may be promoted, and renewals and releases are not
-// acknowledged.
+// A failover is then less likely to lose a lock, but it still can. A replica
+// that did not acknowledge may be promoted, and renewals and releases do not
+// wait for replicas.
 //
-// Acquisitions share a WAIT in batches, each of which succeeds or fails as a
-// whole. Two batches per server run at a time, and they never delay renewals or
-// releases. A handoff or a Cluster costs one more round trip. WithReplicas
+// Concurrent acquisitions may share a WAIT, and then succeed or fail together.
+// They never delay renewals or releases. An acquisition takes one more round
+// trip on a Cluster, or if a release has handed it the lock. WithReplicas
 // panics if n is negative or timeout is not positive.
 func WithReplicas(n int, timeout time.Duration) Option {
 	if n < 0 {
@@ -167,14 +168,14 @@ func WithReplicas(n int, timeout time.Duration) Option {
 }
 
 // WithNodeTimeout sets how long a Locker made by [NewQuorum] waits for one
-// server's reply. The default is a twentieth of the TTL, between 5 and 50 ms. It
-// should be well above the round trip and well below the TTL, since an attempt
-// can take it twice and uses up validity meanwhile.
+// server's reply. The default is a twentieth of the TTL, between 5 and 50 ms.
+// It should be well above the round trip and well below the TTL, since an
+// acquisition can wait for it twice while its lease is already running.
 //
 // The timeout starts when the request is written. A server that has not just
-// failed also gets up to 8 timeouts to set up a connection. Under load, it gets
-// an extra timeout for every 16 concurrent calls, at most 15 times. Less than
-// 1 ms counts as 1 ms. WithNodeTimeout panics unless d is positive.
+// failed gets extra time to set up a connection, and more when many calls are
+// waiting for it. Less than 1 ms counts as 1 ms. WithNodeTimeout panics unless
+// d is positive.
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
 	d = min(max(d, minNodeTimeout), protocol.MaxLease)
@@ -258,7 +259,7 @@ func (o acquireOptions) check(quorum bool) error {
 // Check the error of Release even with a watchdog.
 //
 // A watchdog uses a goroutine only while it renews. With thousands of locks,
-// the first renewal may come up to half an interval early to spread the load.
+// the first renewal may come early, to spread the load.
 func WithWatchdog() AcquireOption {
 	return func(o *acquireOptions) { o.watchdog = true }
 }
@@ -297,8 +298,9 @@ func WithMinHold(d time.Duration) AcquireOption {
 // within 50 ms, with [ErrNotAcquired] and no context error. If d <= 0, it tries
 // once, like [Locker.TryAcquire]. TryAcquire and Resume ignore this option.
 //
-// A free lock is acquired even if the reply comes up to 25 ms after d. A wait
-// that ends during an outage returns the outage instead of ErrNotAcquired.
+// A request that is in flight after d gets a moment for its reply, so even a
+// very short wait can acquire a free lock. A wait that ends during an outage
+// returns the outage instead of ErrNotAcquired.
 func WithWait(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.wait, o.hasWait = min(max(d, 0), protocol.MaxLease), true }
 }
@@ -316,9 +318,9 @@ func WithShared() AcquireOption {
 }
 
 // WithLimit acquires one of n permits of a semaphore: a shared lock that is
-// granted only while the name has fewer than n holders. The limit belongs to the
-// request, so nothing is set up in Redis, and callers with different limits each
-// get their own rule. A dead holder's permit returns when its lease ends.
+// granted only while the name has fewer than n holders. The limit belongs to
+// the request, so nothing is set up in Redis, and a caller with a higher limit
+// can exceed n. A dead holder's permit returns when its lease ends.
 //
 // On a quorum the acquisition fails with [errors.ErrUnsupported]. WithLimit panics
 // if n is less than 1.
@@ -329,7 +331,7 @@ func WithLimit(n int) AcquireOption {
 	return func(o *acquireOptions) { o.shared, o.limit = true, n }
 }
 
-// WithNewToken makes [Locker.Resume] replace the token and mint a new fence, so
+// WithNewToken makes [Locker.Resume] replace the token and the fence, so
 // that only one Resume of a token succeeds. Use it when the token may be delivered
 // twice, as through a message queue. Other calls ignore it.
 //

@@ -24,13 +24,16 @@ const releaseGrace = 25 * time.Millisecond
 // Renewal stops when Release is called. The handle ends as soon as the request
 // is sent, whatever the result, because another process may hold the lock from
 // then on. A request that fails in transit is sent up to three times, each
-// limited by the client's timeouts. If a reply is lost and the next request
-// finds nothing, Release succeeds, unless Redis shows that the name had another
-// holder before the first request was sent. Redis shows only the last fence and
-// the present holders, so a loss goes unreported in these cases:
+// limited by the client's timeouts.
+//
+// If a reply is lost and the next request finds nothing, either the first
+// request freed the lock or it was already lost. Release succeeds, unless Redis
+// shows that the name had another holder before the first request was sent.
+// Redis shows only the last fence and the present holders, so a loss goes
+// unreported in these cases:
 //   - Nobody has acquired the name since, or its fence record is gone.
-//   - The name is acquired again between the two requests, as a busy one is,
-//     other than by joining shared holders that show the loss.
+//   - The name is acquired again between the two requests, as a busy one is.
+//     A reader that joins the present shared holders hides nothing.
 //   - The lock is shared, and the name is free again or still has the group of
 //     holders that the lock belonged to.
 //

@@ -63,8 +63,8 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 // Run campaigns until ctx ends, and then returns ctx.Err(). It calls lead each
 // time that the candidate is elected, and steps down when lead returns or
 // panics. lead must return soon after its context ends, which happens when ctx
-// ends or the lock is lost. term is the lock's fence, which is greater than
-// that of every earlier term.
+// ends or the lock is lost. term is the lock's fence, which grows from one term
+// to the next; see [redislock.Lock.Fence].
 //
 // Run campaigns again after an outage, a lost term, or a lead that returned
 // nil. The pause before that grows while campaigns fail or terms are very
@@ -73,7 +73,7 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 //
 // Run stops at an error that waiting cannot fix, such as an invalid argument, a
 // shared lock, a missing permission or a closed client. Rejected credentials
-// stop it only if they have not worked since the call. Run also returns an
+// stop it only if they have never worked during this Run. Run also returns an
 // error that lead returned during a valid term, joined with ctx.Err() if ctx
 // has ended.
 //
@@ -152,8 +152,8 @@ func (e *Election) IsLeader(context.Context) error {
 }
 
 // Leader asks Redis for the current leader, like [redislock.Locker.Inspect].
-// Metadata names the leader and Fence is its term, or on a quorum possibly a
-// little more. Token is empty if there is no leader.
+// Metadata names the leader and Fence is its term. On a quorum, Fence may be
+// slightly greater than the term. Token is empty if there is no leader.
 func (e *Election) Leader(ctx context.Context) (redislock.Info, error) {
 	return e.locker.Inspect(ctx, e.name)
 }

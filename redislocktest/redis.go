@@ -170,9 +170,9 @@ func (r *Redis) hold(name string, opts ...redislock.AcquireOption) error {
 	return r.rival.Drain(ctx) // for the servers beyond the majority
 }
 
-// Free undoes one call of [Redis.Hold] or [Redis.HoldShared], which serves the
-// waiters that then fit. It fails the test if there is no such call, or if the
-// lock has been lost since.
+// Free undoes one call of [Redis.Hold] or [Redis.HoldShared], and so lets
+// waiters in. It fails the test if there is no such call, or if the lock has
+// been lost since.
 func (r *Redis) Free(name string) {
 	r.t.Helper()
 	r.mu.Lock()

@@ -33,12 +33,13 @@ import (
 // Failed jobs, outages and dropped ticks go to the Locker's logger, and Run
 // carries on. It stops at an error that waiting cannot fix, such as an invalid
 // argument, a shared lock, a missing permission or a closed client. Run tries
-// the credentials when it starts, and their rejection stops it only if they
-// have not worked since.
+// the credentials when it starts. Rejected credentials stop it only if they
+// have never worked during this Run.
 //
-// Run rejects a schedule that is nil, does not advance, or counts from its
-// caller like "@every 5m"; use [Every] for that. It panics if locker or job is
-// nil. If job panics, Run releases the lock and passes the panic on.
+// Run rejects a schedule that is nil, does not advance, or counts from the
+// start of each process, like "@every 5m"; use [Every] for that. It panics if
+// locker or job is nil. If job panics, Run releases the lock and passes the
+// panic on.
 func Run(ctx context.Context, locker *redislock.Locker, name string, s Schedule, ttl time.Duration,
 	job func(ctx context.Context, tick time.Time, lock *redislock.Lock) error, opts ...redislock.AcquireOption) error {
 	if locker == nil || job == nil {
