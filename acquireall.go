@@ -116,10 +116,10 @@ type setAcquisition struct {
 	low, high int        // all of entries[:low] are held, and none of entries[high:]
 	releases  []*release // begun by giveBack and not yet awaited
 
-	allowance int   // requests that may still be wasted; see batchSize
-	streak    int   // grants since the last refusal
-	replied   bool  // Redis has replied, so outages are now waited out
-	refusal   error // the latest error that matches ErrNotAcquired
+	wasteAllowance int   // requests that may still be wasted; see batchSize
+	grantStreak    int   // grants since the last refusal
+	replied        bool  // Redis has replied, so outages are now waited out
+	refusal        error // the latest error that matches ErrNotAcquired
 }
 
 // A setEntry is the state of one name.
@@ -154,7 +154,7 @@ func (s *setAcquisition) prepare(ctx context.Context, names []string) (err error
 			return e.failed(ErrDeadlock)
 		}
 	}
-	s.allowance = 3 * min(len(names), s.lk.windowSize())
+	s.wasteAllowance = 3 * min(len(names), s.lk.windowSize())
 	s.renewals = &window.Timers{Size: s.lk.windowSize(), OnBurst: s.lk.backend.Coalesce}
 	return nil
 }
@@ -243,7 +243,7 @@ func (e setEntry) busyLocally() bool { return e.lk.queues.Busy(e.Keys.Lock) }
 // spent, batches start at one name after each refusal and then double, so the
 // waste stays proportional to the progress.
 func (s *setAcquisition) batchSize() int {
-	return min(max(1, s.allowance/2, s.streak), s.lk.windowSize())
+	return min(max(1, s.wasteAllowance/2, s.grantStreak), s.lk.windowSize())
 }
 
 // missing returns the indices of the first n names that are not held.
@@ -280,7 +280,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		}
 		refused = append(refused, i)
 	}
-	s.allowance -= len(refused)
+	s.wasteAllowance -= len(refused)
 	s.replied = true
 	return refused, err
 }
@@ -312,7 +312,7 @@ func (s *setAcquisition) hold(i int) {
 	e.grantedAt, _, _ = e.lock.term.Confirmed()
 	e.lock.watchdog.startOn(s.renewals.New(e.lock.watchdog.renew))
 	s.high = max(s.high, i+1)
-	s.streak++
+	s.grantStreak++
 }
 
 // wait acquires name i, and reports whether that was quick enough to keep the
@@ -322,8 +322,8 @@ func (s *setAcquisition) wait(ctx context.Context, i int) (kept bool, err error)
 	if e.err != nil && (ctx.Err() != nil || s.waitExpired()) {
 		return false, e.giveUp(ctx)
 	}
-	s.allowance -= 2 * s.giveBack(ctx, i)
-	s.streak = 0
+	s.wasteAllowance -= 2 * s.giveBack(ctx, i)
+	s.grantStreak = 0
 	if key := e.Keys.Lock; i == 0 && e.err != nil {
 		s.lk.contendedSet.Store(&key)
 	}

@@ -16,8 +16,8 @@ import (
 // the client has rewritten them. Those that no request has named are empty.
 type lockKeys struct{ lock, fence, queue, leases, holders, waiters string }
 
-// A name is a lock that may be in use.
-type name struct {
+// A trackedName is a lock that may be in use.
+type trackedName struct {
 	lockKeys
 	recent bool // requested since the last sweep
 }
@@ -44,7 +44,7 @@ func (s *fakeServer) observe(args []string) {
 			*field = keys[i]
 		}
 	}
-	s.names[k.lock] = name{k, true}
+	s.names[k.lock] = trackedName{k, true}
 	for _, arg := range args {
 		token, _, _ := strings.Cut(arg, " ") // values and tickets start with one
 		if _, known := s.tokens[token]; !known && uuid.Validate(token) == nil {
@@ -67,7 +67,7 @@ func (s *fakeServer) sweep() {
 		record, _ := s.Get(n.fence)
 		fence, _ := strconv.ParseInt(record, 10, 64) // 0 without a record
 		if n.recent || fence >= s.now.UnixMicro() || s.Exists(key) || len(s.queued(n.lockKeys)) > 0 {
-			s.names[key] = name{n.lockKeys, false}
+			s.names[key] = trackedName{n.lockKeys, false}
 			continue
 		}
 		s.Del(n.fence)

@@ -24,8 +24,8 @@ type fakeServer struct {
 	now        time.Time
 	ahead      time.Duration // of the process's clock
 	down       bool
-	tokens     map[string]origin // kept, since a holder can outlive its key
-	names      map[string]name   // by lock key
+	tokens     map[string]origin      // kept, since a holder can outlive its key
+	names      map[string]trackedName // by lock key
 	untilSweep int
 }
 
@@ -40,7 +40,7 @@ var running sync.Map
 
 func startServer(t testing.TB) *fakeServer {
 	t.Helper()
-	s := &fakeServer{Miniredis: miniredis.NewMiniRedis(), tokens: make(map[string]origin), names: make(map[string]name)}
+	s := &fakeServer{Miniredis: miniredis.NewMiniRedis(), tokens: make(map[string]origin), names: make(map[string]trackedName)}
 	first, err := s.Dial() // starts the server
 	if err != nil {
 		t.Fatalf("redislocktest: %v", err)

@@ -170,5 +170,9 @@ func (c *Call) Finished() bool { return c.finished.Load() }
 func (c *Call) TimedOut(limit time.Duration, e Engine) error {
 	done := !c.InFlight() // read first: the stage is final only after that
 	stage := c.Request.progress.stage.Load()
-	return noReply(limit, stage, done && stage != stageWritten, e.PoolShortage(c.Request.Key()))
+	class := replyLost
+	if done && stage != stageWritten { // dropped unwritten
+		class = unavailable
+	}
+	return noReply(limit, stage, class, e.PoolShortage(c.Request.Key()))
 }

@@ -51,11 +51,11 @@ func (*timeout) Timeout() bool { return true }
 
 // NoReply returns the error for a request that timed out. It does not match
 // context.DeadlineExceeded, which is reserved for the caller's own context.
-func NoReply(waited time.Duration) error { return noReply(waited, stageWritten, false, "") }
+func NoReply(waited time.Duration) error { return noReply(waited, stageWritten, replyLost, "") }
 
-// noReply is like NoReply, but adds the stage that the request reached, whether
-// it was dropped unwritten, and the result of Engine.PoolShortage.
-func noReply(waited time.Duration, stage int32, unsent bool, shortage string) error {
+// noReply is like NoReply, but adds the stage that the request reached, its
+// class, and the result of Engine.PoolShortage.
+func noReply(waited time.Duration, stage int32, class Class, shortage string) error {
 	what, why := "nothing was sent to Redis", shortage
 	switch {
 	case stage == stageWritten:
@@ -66,10 +66,6 @@ func noReply(waited time.Duration, stage int32, unsent bool, shortage string) er
 	text := fmt.Sprintf("%s within %s", what, max(waited.Round(time.Millisecond), time.Millisecond))
 	if why != "" {
 		text += ": " + why
-	}
-	class := replyLost
-	if unsent {
-		class = unavailable
 	}
 	return &timeout{failure: failure{text: text, class: class}, shareable: true}
 }
