@@ -15,43 +15,19 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
-// prefixHook is a hook that prefixes the keys of scripts by modifying the
-// command's arguments in place.
-type prefixHook struct{ fakeredis.NopHook }
-
-func (prefixHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		prefixHook{}.rewrite(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (prefixHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		for _, cmd := range cmds {
-			prefixHook{}.rewrite(cmd)
+// addPrefixHook makes client prefix the keys of scripts and turn their arguments
+// into strings, both in place.
+func addPrefixHook(client interface{ AddHook(redis.Hook) }) {
+	client.AddHook(clienthook.PrefixKeys("t:"))
+	client.AddHook(clienthook.Scripts(func(_, args []any) {
+		for i, arg := range args {
+			args[i] = fmt.Sprint(arg)
 		}
-		return next(ctx, cmds)
-	}
-}
-
-func (prefixHook) rewrite(cmd redis.Cmder) {
-	args := cmd.Args()
-	if name := args[0]; name != "eval" && name != "evalsha" {
-		return
-	}
-	keys := args[2].(int)
-	for i := 3; i < 3+keys; i++ {
-		args[i] = "t:" + args[i].(string)
-	}
-	for i := 3 + keys; i < len(args); i++ {
-		if _, text := args[i].(string); !text {
-			args[i] = fmt.Sprint(args[i])
-		}
-	}
+	}))
 }
 
 // requireOnePrefix checks that every key was prefixed exactly once.
@@ -72,7 +48,7 @@ func (r *fakeRedis) flushScripts() {
 func TestKeyRewritingHook(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect()
-		client.AddHook(prefixHook{})
+		addPrefixHook(client)
 		one, two := r.lockerOn(client), r.lockerOn(client)
 		ctx := t.Context()
 		for round := range 3 {
@@ -106,7 +82,7 @@ func TestKeyRewritingHook(t *testing.T) {
 func TestKeyRewritingHookInBatches(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect()
-		client.AddHook(prefixHook{})
+		addPrefixHook(client)
 		lk, other := r.lockerOn(client), r.lockerOn(client)
 		r.WarmUpWithLatency()
 		const n = 20
@@ -135,7 +111,7 @@ func TestKeyRewritingHookInBatches(t *testing.T) {
 func TestKeyRewritingHookInRetriesAndCleanup(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect(func(o *redis.Options) { o.MaxRetries = -1 })
-		client.AddHook(prefixHook{})
+		addPrefixHook(client)
 		lk := r.lockerOn(client)
 		ctx := t.Context()
 
@@ -169,7 +145,7 @@ func TestQuorumKeyRewritingHook(t *testing.T) {
 			clients := make([]redislock.Client, len(q.nodes))
 			for i, r := range q.nodes {
 				client := r.Connect()
-				client.AddHook(prefixHook{})
+				addPrefixHook(client)
 				clients[i] = client
 			}
 			lk, err := redislock.NewQuorum(clients)
@@ -259,7 +235,7 @@ func TestKeyRewritingHookKeepsGrantsWorking(t *testing.T) {
 					lockers := make([]*redislock.Locker, 2)
 					for i := range lockers {
 						client := r.Connect()
-						client.AddHook(prefixHook{})
+						addPrefixHook(client)
 						lockers[i] = r.lockerOn(client, redislock.WithPrefix(prefix))
 					}
 					lock, err := lockers[0].TryAcquire(t.Context(), "job 1", time.Hour)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
@@ -138,7 +139,7 @@ func TestBlockedLoggerDoesNotDelayHookPanicError(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect()
 		lk := r.lockerOn(client, withBlockedLogger(t, r.Log))
-		client.AddHook(panickingHook{})
+		client.AddHook(clienthook.Before(func(...redis.Cmder) { panic("no") }))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var err error
@@ -146,16 +147,6 @@ func TestBlockedLoggerDoesNotDelayHookPanicError(t *testing.T) {
 		require.ErrorContains(t, err, "a hook or mock of the client panicked")
 		require.LessOrEqual(t, took, 2*time.Second)
 	})
-}
-
-type panickingHook struct{ fakeredis.NopHook }
-
-func (panickingHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
-	return func(context.Context, redis.Cmder) error { panic("no") }
-}
-
-func (panickingHook) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(context.Context, []redis.Cmder) error { panic("no") }
 }
 
 func TestOnlyAVanishedKeyPromptsAnEvictionCheck(t *testing.T) {

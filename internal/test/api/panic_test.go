@@ -16,6 +16,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -87,19 +88,13 @@ func TestQuorumHookPanicCostsOneVote(t *testing.T) {
 	}
 }
 
-// infoHook calls do before each INFO command.
-type infoHook struct {
-	fakeredis.NopHook
-	do func()
-}
-
-func (h infoHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		if cmd.Name() == "info" {
-			h.do()
+// beforeInfo returns a hook that calls do before each INFO command.
+func beforeInfo(do func()) redis.Hook {
+	return clienthook.Before(func(cmds ...redis.Cmder) {
+		if cmds[0].Name() == "info" {
+			do()
 		}
-		return next(ctx, cmd)
-	}
+	})
 }
 
 func TestNewQuorumReportsHookPanic(t *testing.T) {
@@ -107,7 +102,7 @@ func TestNewQuorumReportsHookPanic(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			inQuorum(t, 2, func(t *testing.T, q *fakeQuorum) {
 				client := q.nodes[0].Connect()
-				client.AddHook(infoHook{do: m.Do})
+				client.AddHook(beforeInfo(m.Do))
 				_, err := redislock.NewQuorum([]redislock.Client{client, q.nodes[1].Connect()})
 				require.ErrorContains(t, err, "redislock: NewQuorum: node 1 (127.0.0.1:6379): "+m.Text)
 			})

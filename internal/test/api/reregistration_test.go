@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/clienthook"
 )
 
 // subscribeFrozenInbox imitates a process that is subscribed but never responds.
@@ -217,26 +217,6 @@ func TestQueueHeadWaitsForReregistration(t *testing.T) {
 	})
 }
 
-// delayHook is a hook that delays requests.
-type delayHook struct {
-	fakeredis.NopHook
-	by atomic.Int64
-}
-
-func (f *delayHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		time.Sleep(time.Duration(f.by.Load()))
-		return next(ctx, cmd)
-	}
-}
-
-func (f *delayHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		time.Sleep(time.Duration(f.by.Load()))
-		return next(ctx, cmds)
-	}
-}
-
 // A waiter that responds late misses one turn but keeps its place.
 func TestLateReregistrationKeepsPlace(t *testing.T) {
 	for _, late := range []time.Duration{100 * time.Millisecond, time.Second} {
@@ -244,15 +224,15 @@ func TestLateReregistrationKeepsPlace(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.acquire("a", time.Hour)
 				client := r.Connect()
-				var delay delayHook
-				client.AddHook(&delay)
+				var delay atomic.Int64
+				client.AddHook(clienthook.Before(func(...redis.Cmder) { time.Sleep(time.Duration(delay.Load())) }))
 				far := waitFor(t.Context(), r.lockerOn(client, redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
 				first := waitFor(t.Context(), r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
 				second := waitFor(t.Context(), r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour)), "a", time.Hour)
 				time.Sleep(time.Second)
-				delay.by.Store(int64(late))
+				delay.Store(int64(late))
 				r.Del("lock:a")
 				_, err := r.locker().TryAcquire(t.Context(), "a", time.Hour)
 				require.ErrorIs(t, err, redislock.ErrNotAcquired)

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/test/clienthook"
 )
 
 // NopHook is a hook that passes everything on. Embed it to override only some
@@ -23,28 +25,13 @@ func (NopHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Process
 	return next
 }
 
-// TripRecorder is a hook that records the size of each round trip.
+// TripRecorder records the size of each round trip.
 type TripRecorder struct {
-	NopHook
 	mu       sync.Mutex
 	sizes    []int
 	ByDigest int            // number of EVALSHA commands
 	Sources  map[string]int // number of EVAL commands, by source
 	Panic    atomic.Bool    // panic instead of sending
-}
-
-func (h *TripRecorder) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		h.record(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (h *TripRecorder) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		h.record(cmds...)
-		return next(ctx, cmds)
-	}
 }
 
 func (h *TripRecorder) record(cmds ...redis.Cmder) {
@@ -77,7 +64,7 @@ func (h *TripRecorder) Sizes() []int {
 // RecordTrips adds a TripRecorder to r.Client.
 func (r *Redis) RecordTrips() *TripRecorder {
 	h := &TripRecorder{Sources: map[string]int{}}
-	r.Client.AddHook(h)
+	r.Client.AddHook(clienthook.Before(h.record))
 	return h
 }
 

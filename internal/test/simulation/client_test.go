@@ -11,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/test/clienthook"
 )
 
 func (p *process) newLocker(r rng) *redislock.Locker {
@@ -35,10 +36,10 @@ func (p *process) newLocker(r rng) *redislock.Locker {
 // Some plans need none, which covers the paths for clients without hooks.
 func (p *process) addClient(client redis.UniversalClient) redislock.Client {
 	if slices.ContainsFunc(p.world.plan.Faults, func(f fault) bool { return f.Kind == faultPanic }) {
-		client.AddHook(panicHook{p})
+		client.AddHook(clienthook.Around(p.panicAround))
 	}
 	if p.world.plan.Hooks {
-		client.AddHook(prefixHook{})
+		client.AddHook(clienthook.PrefixKeys(hookPrefix))
 	}
 	p.clients = append(p.clients, client)
 	return client
