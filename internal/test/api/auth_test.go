@@ -82,6 +82,7 @@ func eachHandshakeFailure(t *testing.T, servers int, test func(t *testing.T, f h
 }
 
 func TestQuorumWaitersSurviveHandshakeFailures(t *testing.T) {
+	t.Parallel()
 	eachHandshakeFailure(t, 3, func(t *testing.T, f handshakeFailure, all []*fakeRedis) {
 		locker := func() *redislock.Locker {
 			clients := make([]redislock.Client, len(all))
@@ -125,6 +126,7 @@ func TestQuorumWaitersSurviveHandshakeFailures(t *testing.T) {
 }
 
 func TestWaitersSurviveHandshakeFailures(t *testing.T) {
+	t.Parallel()
 	eachHandshakeFailure(t, 1, func(t *testing.T, f handshakeFailure, all []*fakeRedis) {
 		r := all[0]
 		locker := func() *redislock.Locker { return r.lockerOn(f.connect(r)) }

@@ -73,6 +73,7 @@ func TestCheckComparesRoundTripsToNodeTimeout(t *testing.T) {
 }
 
 func TestRateOfNewNamesIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.StubReply("acquire", "1 1")
 		lk := r.locker()

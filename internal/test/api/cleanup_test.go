@@ -37,6 +37,7 @@ func timeOutAcquires(t *testing.T, lk *redislock.Locker, n int, pause, deadline,
 
 // For ten seconds, 300 calls a second time out before Redis can reply.
 func TestCleanupKeepsUpWithFailingCalls(t *testing.T) {
+	t.Parallel()
 	for _, timeouts := range []bool{false, true} {
 		t.Run(fmt.Sprint("ContextTimeoutEnabled=", timeouts), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -52,6 +53,7 @@ func TestCleanupKeepsUpWithFailingCalls(t *testing.T) {
 }
 
 func TestMassCancellationLeavesNoTickets(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const names = 500 // more than eight unbatched workers could withdraw in 15 s
 		r.SetRTT(300 * time.Millisecond)
@@ -220,6 +222,7 @@ func TestGrantDuringCleanupIsReleasedImmediately(t *testing.T) {
 
 // Thousands of cleanup tasks must delay neither callers nor the watchdog.
 func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const rtt = 200 * time.Millisecond
 		r.UseGoScripts()

@@ -84,6 +84,7 @@ func requireWorking(t *testing.T, locker func(...redislock.Option) *redislock.Lo
 }
 
 func TestExtremeOptionDurations(t *testing.T) {
+	t.Parallel()
 	for name, option := range durationOptions {
 		for size, d := range extremeDurations {
 			t.Run(name+"/"+size, func(t *testing.T) {

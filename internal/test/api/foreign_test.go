@@ -133,6 +133,7 @@ func TestPollingBacksOffToPollInterval(t *testing.T) {
 // The lock changes hands many times while a process waits. Resetting the
 // backoff each time would cost an extra request per turn.
 func TestContendedNameRarelyPolls(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const processes, goroutines, section = 8, 8, 5 * time.Millisecond
 		var lockers []*redislock.Locker

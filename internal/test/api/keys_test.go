@@ -17,6 +17,7 @@ import (
 )
 
 func TestEveryNameWorksOnOneNode(t *testing.T) {
+	t.Parallel()
 	for name, want := range fakeredis.Names {
 		t.Run(abbreviate(name), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {

@@ -439,6 +439,7 @@ func TestExtendsAreSerialized(t *testing.T) {
 }
 
 func TestValidityStartsWhenRequestIsSent(t *testing.T) {
+	t.Parallel()
 	for _, ttl := range []time.Duration{redislock.MinTTL, time.Second, 30 * time.Second, 24 * time.Hour} {
 		t.Run(ttl.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
 )
@@ -29,6 +30,7 @@ func numberedNames(n int) []string {
 }
 
 func TestSimultaneousTriesForASet(t *testing.T) {
+	t.Parallel()
 	const callers = 4
 	for mode, c := range map[string]struct {
 		option  redislock.AcquireOption
@@ -64,6 +66,7 @@ func TestSimultaneousTriesForASet(t *testing.T) {
 
 // Four percent of the names are busy.
 func TestSetCostIsLinear(t *testing.T) {
+	t.Parallel()
 	const step = 20 * time.Millisecond
 	// A schedule returns the index and the lease of the ith of k busy names.
 	type schedule func(i, k int) (int, time.Duration)
@@ -92,7 +95,7 @@ func TestSetCostIsLinear(t *testing.T) {
 			synctest.Wait()
 		},
 	} {
-		for _, n := range []int{100, 1000} {
+		for _, n := range []int{100, redisserver.Rounds(500, 1000)} {
 			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
 					r.SetRTT(time.Millisecond)
@@ -131,6 +134,7 @@ func TestLargeSetDoesNotDelayOtherLocks(t *testing.T) {
 }
 
 func TestLargeSetDoesNotTimeOutOncePerWindow(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		locks := r.all(r.locker(), numberedNames(8*window.Size), time.Hour)
 		r.FailWith(func(string) string { return "LOADING the dataset" })
@@ -148,6 +152,7 @@ func TestLargeSetDoesNotTimeOutOncePerWindow(t *testing.T) {
 }
 
 func TestLargeSetIsReleasedAfterItsCallReturns(t *testing.T) {
+	t.Parallel()
 	names := numberedNames(6 * window.Size)
 	for name, call := range map[string]func(*testing.T, *fakeRedis, *redislock.Locker){
 		"canceled AcquireAll": func(t *testing.T, _ *fakeRedis, lk *redislock.Locker) {
@@ -208,6 +213,7 @@ func TestAcquireAllFailsIfLeasesCannotBeKept(t *testing.T) {
 
 // One round trip hands off the first name, and one more takes the others.
 func TestContendedSetChangesHandsInTwoRoundTrips(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const processes, rounds, section = 4, 25, time.Millisecond
 		r.Net.SetLatency(func() time.Duration { return fakeredis.RTT*9/20 + rand.N(fakeredis.RTT/10) })
@@ -227,6 +233,7 @@ func TestContendedSetChangesHandsInTwoRoundTrips(t *testing.T) {
 
 // Readers and writers wait for overlapping sets, in two processes.
 func TestSharedSetsWaitAndExcludeWriters(t *testing.T) {
+	t.Parallel()
 	const readers, writers, writerWeight = 4, 2, 100
 	for limit, option := range map[int32]redislock.AcquireOption{2: redislock.WithLimit(2), readers: redislock.WithShared()} {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -261,11 +268,12 @@ func TestSharedSetsWaitAndExcludeWriters(t *testing.T) {
 
 // The whole call takes many node timeouts, but no single request does.
 func TestQuorumLargeSet(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		for _, r := range q.nodes {
 			r.WarmUpWithLatency()
 		}
-		locks, err := q.AcquireAll(t.Context(), numberedNames(2000), time.Minute, redislock.WithWait(0))
+		locks, err := q.AcquireAll(t.Context(), numberedNames(redisserver.Rounds(500, 2000)), time.Minute, redislock.WithWait(0))
 		require.NoError(t, err)
 		require.NoError(t, locks.Release(t.Context()))
 		require.NoError(t, q.Drain(t.Context()))

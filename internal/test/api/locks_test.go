@@ -223,6 +223,7 @@ func (r *fakeRedis) rivals(ctx context.Context, names []string, n int, section t
 }
 
 func TestAcquireAllIsNotStarvedByBusyNames(t *testing.T) {
+	t.Parallel()
 	for n := 2; n <= 4; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -245,6 +246,7 @@ func TestAcquireAllIsNotStarvedByBusyNames(t *testing.T) {
 }
 
 func TestOverlappingSetsAreExclusiveAndLive(t *testing.T) {
+	t.Parallel()
 	sets := [][]string{{"a", "b"}, {"b", "a"}, {"c", "b"}, {"c", "a"}, {"d", "c", "b", "a"}, {"b", "d"}}
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return time.Millisecond })
@@ -349,6 +351,7 @@ func TestAcquireAllReturnsServerError(t *testing.T) {
 
 // An outage fails the call only if Redis has not replied before.
 func TestAcquireAllWaitsOutAnOutage(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.locker()
 		r.Net.Down()
@@ -395,6 +398,7 @@ func TestAcquireAllReportsOutageWhenCanceled(t *testing.T) {
 
 // The context ends at every stage of the call, and some replies are lost.
 func TestAcquireAllIsAtomicUnderCancellation(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return time.Millisecond })
 		lk := r.locker()
@@ -489,6 +493,7 @@ func TestSetMinHoldCountsFromLastGrant(t *testing.T) {
 }
 
 func TestSetMaxHoldCountsFromLastGrant(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		a, b := r.acquire("a", time.Hour), r.acquire("b", time.Hour)
 		waiter := waitForAll(t.Context(), r.lockerOn(r.Connect()), abc, 3*time.Second, redislock.WithWatchdog(), redislock.WithMaxHold(time.Minute))
@@ -559,6 +564,7 @@ func TestSetRenewalsShareRoundTrips(t *testing.T) {
 // A section costs one release per name, and one acquisition per name except the
 // first, which is handed off. Trying names known to be busy would double that.
 func TestAcquireAllSkipsLocallyBusyNames(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const callers, rounds = 8, 20
 		r.Net.SetLatency(func() time.Duration { return time.Millisecond })

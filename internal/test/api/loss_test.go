@@ -159,6 +159,7 @@ func TestSilentServerInventsNoSecondHolder(t *testing.T) {
 }
 
 func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
+	t.Parallel()
 	for name, mode := range holderModes {
 		for _, next := range []string{"none", "come and gone", "still held", "sibling stays"} {
 			if next == "sibling stays" && mode == nil {
@@ -338,6 +339,7 @@ var scopedCalls = map[string]func(context.Context, *redislock.Locker, lockFunc) 
 }
 
 func TestRevokedNameStaysTakenUntilFunctionReturns(t *testing.T) {
+	t.Parallel()
 	const ttl = 30 * time.Second
 	for call, run := range scopedCalls {
 		for _, foundBy := range []string{"renewal", "Extend", "other handle", "Resume"} {

@@ -63,6 +63,9 @@ const (
 // TestMain fails the package if a goroutine outlives the tests. It also makes
 // garbage collection rarer, because the tests create many short-lived clients
 // and servers.
+//
+// Slow tests call t.Parallel, except those that list or count goroutines: they
+// would see those of other tests.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	goleak.VerifyTestMain(m)

@@ -176,6 +176,7 @@ func TestCanceledWaiterPreservesMarker(t *testing.T) {
 
 // A name is taken if a majority of the nodes have the same marker.
 func TestQuorumMarkers(t *testing.T) {
+	t.Parallel()
 	for name, m := range markers {
 		t.Run(name, func(t *testing.T) {
 			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {

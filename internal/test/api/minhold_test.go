@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // requireKept checks that a minimum hold keeps the name "a" taken for left.
@@ -296,6 +297,7 @@ func TestMinHoldAfterClockStepsBack(t *testing.T) {
 // The waiters last saw a ten-minute lease and have backed off, so polling alone
 // would be too late.
 func TestWaitersAreServedWhenMinHoldEnds(t *testing.T) {
+	t.Parallel()
 	const ttl, minHold, held = 10 * time.Minute, 100 * time.Second, 99 * time.Second
 	for name, lockers := range map[string][]int{ // each waiter's Locker; 0 is the holder's
 		"same process":       {0},
@@ -349,6 +351,7 @@ func TestWaitersAreServedWhenMinHoldEnds(t *testing.T) {
 // Any number of frozen waiters costs one re-registration. The live waiters are
 // still notified and served in order.
 func TestFrozenWaitersBehindMinHold(t *testing.T) {
+	t.Parallel()
 	const minHold = 100 * time.Second
 	for _, n := range []int{1, 4, 10, 100, 900} {
 		for _, withOwn := range []bool{false, true} {
@@ -447,6 +450,7 @@ func TestMinHoldDuringSlotMigration(t *testing.T) {
 }
 
 func TestQuorumMinHold(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]func(q *fakeQuorum){
 		"all":           func(*fakeQuorum) {},
 		"one is down":   func(q *fakeQuorum) { q.nodes[1].Net.Down() },
@@ -575,7 +579,9 @@ func TestEarlyReleaseKeepsNameForMinHold(t *testing.T) {
 }
 
 func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {
-	const processes, rtt = 50, 4 * time.Millisecond
+	t.Parallel()
+	const rtt = 4 * time.Millisecond
+	processes := redisserver.Rounds(30, 50)
 	// The short hold ends before the first waiter can respond to the release.
 	for _, hold := range []time.Duration{6 * time.Millisecond, 100 * time.Millisecond} {
 		t.Run(fmt.Sprint(hold), func(t *testing.T) {
@@ -613,7 +619,7 @@ func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {
 					require.Contains(t, all[0].queue[i-1], all[i].token, "served in queue order")
 					require.WithinRange(t, all[i].at, all[i-1].at.Add(hold), all[i-1].at.Add(hold+rtt+7*time.Millisecond))
 				}
-				perGrant := float64(all[processes].scripts-all[0].scripts) / processes
+				perGrant := float64(all[processes].scripts-all[0].scripts) / float64(processes)
 				t.Logf("%.1f scripts per grant", perGrant)
 				require.LessOrEqual(t, perGrant, 15.0)
 			})

@@ -449,6 +449,7 @@ func TestEventUndone(t *testing.T) {
 }
 
 func TestEventTimestamps(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		w := &eventRecorder{}
 		lk := r.lockerOn(r.Connect(), w.option(), redislock.WithPollInterval(10*time.Millisecond))
@@ -651,6 +652,7 @@ func TestObserverMayUseTheLocker(t *testing.T) {
 
 // Acquisitions and final events balance under any interleaving.
 func TestObserverCountsHeldLocks(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		w := &eventRecorder{}
 		lk := r.locker(w.option())

@@ -159,6 +159,7 @@ func TestOversizedMetadataIsRejectedWithoutTraffic(t *testing.T) {
 }
 
 func TestMaxMetadata(t *testing.T) {
+	t.Parallel()
 	longest := strings.Repeat("x", redislock.MaxMetadata)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		holder := r.acquire("a", time.Hour, redislock.WithMetadata(longest))

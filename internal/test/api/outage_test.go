@@ -60,6 +60,7 @@ func TestOutageCostsNoGoroutinePerLock(t *testing.T) {
 }
 
 func TestSilentNodeCostsNoLocksOnOthers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const silentAddr, healthyAddr = "127.0.0.1:7001", "127.0.0.1:7002"
 		silent, healthy := newFakeRedis(t), newFakeRedis(t)

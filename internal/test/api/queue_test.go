@@ -53,6 +53,7 @@ func takeTurnsFor(t *testing.T, d time.Duration, goroutines int, lockers ...*red
 // Without subscriptions, processes poll. A process that always has a local
 // waiter must not keep the lock forever.
 func TestPollingProcessesDoNotStarveEachOther(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.refuseSubscriptions()
 		counts := takeTurnsFor(t, 20*time.Second, 2, r.lockerOn(r.Connect()), r.lockerOn(r.Connect()))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -42,7 +43,8 @@ func everyState(n int) (all [][]nodeState) {
 }
 
 func TestQuorumNodeStateCombinations(t *testing.T) {
-	for _, n := range []int{1, 2, 3, 4, 5, 7} {
+	t.Parallel()
+	for _, n := range []int{1, 2, 3, 4, 5, 7}[:redisserver.Rounds(4, 6)] {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			inQuorum(t, n, func(t *testing.T, q *fakeQuorum) {
@@ -265,6 +267,7 @@ func TestQuorumWithLock(t *testing.T) {
 }
 
 func TestQuorumWaitersPollWithoutSubscription(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.denySubscriptions()
 		lock := q.acquire("a", time.Hour)
@@ -292,6 +295,7 @@ func TestQuorumWaitersPollWithoutSubscription(t *testing.T) {
 }
 
 func TestQuorumWaitersOutlastOutage(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.nodes[0].TakeOver("lock:a")
 		q.nodes[1].Net.Down() // no caller can get a majority
@@ -311,6 +315,7 @@ func TestQuorumWaitersOutlastOutage(t *testing.T) {
 }
 
 func TestQuorumServesAllContenders(t *testing.T) {
+	t.Parallel()
 	for _, n := range []int{3, 5} {
 		inQuorum(t, n, func(t *testing.T, q *fakeQuorum) {
 			var inside, sections atomic.Int32
@@ -343,6 +348,7 @@ func TestQuorumServesAllContenders(t *testing.T) {
 }
 
 func TestQuorumValidatesTTL(t *testing.T) {
+	t.Parallel()
 	for _, n := range []int{1, 3, 5, 7} {
 		for _, ttl := range []time.Duration{
 			math.MinInt64, -1, 0, 1, 999_999, 9 * time.Millisecond, redislock.MinTTL - 1,

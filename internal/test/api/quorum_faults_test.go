@@ -13,6 +13,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -50,7 +51,8 @@ func (in *faultInjector) inject() {
 // Processes contend while requests of every kind are lost, cut or delayed. The
 // nodes keep their data. Rare interleavings need more seeds and longer runs.
 func TestQuorumExclusionUnderFaults(t *testing.T) {
-	for seed := range uint64(4) {
+	t.Parallel()
+	for seed := range uint64(redisserver.Rounds(2, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			inQuorum(t, []int{3, 3, 4, 5}[seed%4], func(t *testing.T, q *fakeQuorum) {

@@ -58,6 +58,7 @@ func TestQuorumFencesFallWithoutWriteBack(t *testing.T) {
 }
 
 func TestQuorumFencesGrowThroughOutagesAndClockJumps(t *testing.T) {
+	t.Parallel()
 	for _, n := range []int{1, 3, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
@@ -106,6 +107,7 @@ func TestQuorumAcquireRequiresWriteBack(t *testing.T) {
 
 // Another program may overwrite the fence record on one node or on all.
 func TestQuorumTreatsGarbageFenceAsLost(t *testing.T) {
+	t.Parallel()
 	for _, garbage := range []string{"", "x y", "9007199254740992", "9223372036854775807", strings.Repeat("9", 30)} {
 		for _, corrupted := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%q on %d", garbage, corrupted), func(t *testing.T) {

@@ -289,6 +289,7 @@ func TestQuorumTimeoutExcludesConnectionSetup(t *testing.T) {
 }
 
 func TestQuorumTimeoutExcludesLocalQueueing(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		for _, r := range q.nodes {
 			r.SetRTT(20 * time.Millisecond)

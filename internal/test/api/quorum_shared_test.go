@@ -15,6 +15,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 func TestQuorumSharedOperations(t *testing.T) {
@@ -99,6 +100,7 @@ func TestQuorumReadersSurviveRollingRestart(t *testing.T) {
 
 // Concurrent readers reach two nodes with equal clocks in opposite orders.
 func TestQuorumReadersHaveDistinctFences(t *testing.T) {
+	t.Parallel()
 	inDegradedQuorum(t, 4, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		q.setClocks(make([]time.Duration, len(q.nodes))...)
 		var fences sync.Map
@@ -114,6 +116,7 @@ func TestQuorumReadersHaveDistinctFences(t *testing.T) {
 }
 
 func TestQuorumResumedReadersHaveDistinctFences(t *testing.T) {
+	t.Parallel()
 	inDegradedQuorum(t, 4, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		q.setClocks(make([]time.Duration, len(q.nodes))...)
 		var readers []*redislock.Lock
@@ -138,6 +141,7 @@ func TestQuorumResumedReadersHaveDistinctFences(t *testing.T) {
 }
 
 func TestQuorumReadersAndWriters(t *testing.T) {
+	t.Parallel()
 	const writers = 2
 	test := func(t *testing.T, lockers []*redislock.Locker, duration time.Duration) {
 		var (
@@ -197,6 +201,7 @@ func TestQuorumReadersAndWriters(t *testing.T) {
 // A reader joins the nodes' queue when the one ahead of it in its process is
 // served. The clock of the node that reported that grant must not set its place.
 func TestQuorumOrderOfReadersIgnoresClocks(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		skew := 10 * time.Minute
 		settle := func() {
@@ -231,7 +236,8 @@ func TestQuorumOrderOfReadersIgnoresClocks(t *testing.T) {
 
 // One process has many readers, and another writes without a break.
 func TestQuorumReadersOfOneProcessEnterTogether(t *testing.T) {
-	const readers = 100
+	t.Parallel()
+	readers := redisserver.Rounds(40, 100)
 	for _, section := range []time.Duration{0, 20 * time.Millisecond} {
 		t.Run(section.String(), func(t *testing.T) {
 			inDegradedQuorum(t, 2, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {

@@ -10,6 +10,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -30,8 +31,9 @@ func soleWinner(t *testing.T, lockers []*redislock.Locker, refusal error, acquir
 }
 
 func TestQuorumSimultaneousTriesHaveOneWinner(t *testing.T) {
+	t.Parallel()
 	test := func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
-		for range 25 {
+		for range redisserver.Rounds(8, 25) {
 			lock := soleWinner(t, lockers, redislock.ErrNotAcquired, func(lk *redislock.Locker) (*redislock.Lock, error) {
 				return lk.TryAcquire(t.Context(), "a", time.Minute)
 			})
@@ -50,6 +52,7 @@ func TestQuorumSimultaneousTriesHaveOneWinner(t *testing.T) {
 }
 
 func TestQuorumResumeWithNewTokenHasOneWinner(t *testing.T) {
+	t.Parallel()
 	inDegradedQuorum(t, 4, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		for i := range 20 {
 			opts := []redislock.AcquireOption{redislock.WithMetadata("job"), redislock.WithShared()}[:1+i%2]

@@ -126,6 +126,7 @@ func canceledAfter(t *testing.T, d time.Duration) context.Context {
 }
 
 func TestQuorumProcessesTakeTurns(t *testing.T) {
+	t.Parallel()
 	const processes = 8
 	inDegradedQuorum(t, processes, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		var log turnLog
@@ -157,6 +158,7 @@ func TestQuorumProcessesTakeTurns(t *testing.T) {
 }
 
 func TestQuorumLocalHandoffDoesNotIdle(t *testing.T) {
+	t.Parallel()
 	inDegradedQuorum(t, 1, func(t *testing.T, _ *fakeQuorum, lockers []*redislock.Locker) {
 		var log turnLog
 		log.loop(canceledAfter(t, 4*time.Second), t, slices.Repeat(lockers, 3), 300*time.Millisecond, 200*time.Millisecond)
@@ -193,6 +195,7 @@ func TestQuorumServesWaitersInOrder(t *testing.T) {
 const turnGrace = 2 * nodeTimeout
 
 func TestQuorumSkipsDeadAndFrozenWaiters(t *testing.T) {
+	t.Parallel()
 	const each = turnGrace + 20*time.Millisecond
 	for name, c := range map[string]struct {
 		ahead  int
@@ -243,6 +246,7 @@ func TestQuorumWaiterIsWokenThroughOrdinaryQueue(t *testing.T) {
 }
 
 func TestQuorumWaitersIgnoreFreeMinority(t *testing.T) {
+	t.Parallel()
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		lock := q.acquire("a", time.Minute)
 		q.nodes[2].FlushAll()
@@ -304,6 +308,7 @@ func TestQuorumWaiterOutlivesHolderAndWaiters(t *testing.T) {
 
 // Another library deletes its keys, and wakes nobody.
 func TestQuorumWaitersNoticeSilentRelease(t *testing.T) {
+	t.Parallel()
 	const limit = 5 * time.Second
 	for held := 100 * time.Millisecond; held < limit-limit/10; held += 430 * time.Millisecond {
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
@@ -335,6 +340,7 @@ func TestQuorumWaiterTimesItsCheckByAllNodes(t *testing.T) {
 }
 
 func TestQuorumPausesForPollingClients(t *testing.T) {
+	t.Parallel()
 	for name, processes := range map[string]int{"local waiters": 1, "remote waiters": 2} {
 		t.Run(name, func(t *testing.T) {
 			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
@@ -350,6 +356,7 @@ func TestQuorumPausesForPollingClients(t *testing.T) {
 }
 
 func TestQuorumShutdownLeavesNoLock(t *testing.T) {
+	t.Parallel()
 	inDegradedQuorum(t, 2, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		for i := range 12 {
 			ctx := canceledAfter(t, time.Duration(60+i)*time.Millisecond)
@@ -360,6 +367,7 @@ func TestQuorumShutdownLeavesNoLock(t *testing.T) {
 }
 
 func TestQuorumKeepsServingUnderOverload(t *testing.T) {
+	t.Parallel()
 	const duration, warmUp, interval = 2500 * time.Millisecond, 700 * time.Millisecond, 3 * time.Millisecond
 	sections := func(t *testing.T, processes int, timeout time.Duration) float64 {
 		var done atomic.Int64

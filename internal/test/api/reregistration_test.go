@@ -254,6 +254,7 @@ func TestLateReregistrationKeepsPlace(t *testing.T) {
 // There are more dead tickets than one script call skips. If the new holder's
 // ticket stayed behind them, it would later receive an orphaned grant.
 func TestHolderTicketIsRemovedBehindDeadTickets(t *testing.T) {
+	t.Parallel()
 	for name, free := range map[string]func(t *testing.T, r *fakeRedis, holder *redislock.Lock){
 		"found free": func(_ *testing.T, r *fakeRedis, _ *redislock.Lock) { r.Del("lock:a") },
 		"handed off": func(t *testing.T, _ *fakeRedis, holder *redislock.Lock) {

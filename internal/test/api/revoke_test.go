@@ -142,6 +142,7 @@ func TestHolderDetectsRevocation(t *testing.T) {
 }
 
 func TestWaitersAreServedAfterRevokedHolderNotices(t *testing.T) {
+	t.Parallel()
 	for place, from := range map[string]func(r *fakeRedis, holder *redislock.Locker) *redislock.Locker{
 		"remote": func(r *fakeRedis, _ *redislock.Locker) *redislock.Locker { return r.operator() },
 		"local":  func(_ *fakeRedis, holder *redislock.Locker) *redislock.Locker { return holder },
@@ -244,6 +245,7 @@ func TestBreakFreesLockAtOnce(t *testing.T) {
 // Waiters in the holder's process rely on its release and have no ticket, so
 // they and the watchdog must be prompted.
 func TestRemovalNotifiesHoldingProcess(t *testing.T) {
+	t.Parallel()
 	eachRemoval(t, func(t *testing.T, r *fakeRedis, op string, remove func(*redislock.Locker, context.Context, string) (redislock.Info, error)) {
 		lk := r.operator()
 		first := r.acquire("a", time.Hour) // makes lk subscribe and back off
@@ -568,6 +570,7 @@ func TestCleanupFreesRevokedLock(t *testing.T) {
 // Despite latency and lost replies, no holder starts before the context of the
 // previous one has ended.
 func TestRevokeNeverMakesTwoHolders(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return rand.N(10 * time.Millisecond) })
 		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
@@ -607,6 +610,7 @@ func TestRevokeNeverMakesTwoHolders(t *testing.T) {
 }
 
 func TestQuorumRevoke(t *testing.T) {
+	t.Parallel()
 	for name, way := range detections {
 		t.Run(name, func(t *testing.T) {
 			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {

@@ -33,6 +33,7 @@ func commandsOf(r *fakeRedis, f func()) string {
 
 // Redis has one thread, and a script's time is mostly that of its calls.
 func TestScriptCallsPerOperation(t *testing.T) {
+	t.Parallel()
 	two := redislock.WithLimit(2)
 	for name, c := range map[string]struct {
 		mode             redislock.AcquireOption

@@ -20,6 +20,7 @@ import (
 )
 
 func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
+	t.Parallel()
 	const (
 		limit, maxSections = 4, 400
 		rtt, section       = 5 * time.Millisecond, 50 * time.Millisecond
@@ -159,6 +160,7 @@ func TestReleaseAfterAnExpirySkipsFrozenWaiters(t *testing.T) {
 }
 
 func TestExpiredPermitsGoToResponsiveWaitersInOrder(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		ctx, four, end := t.Context(), redislock.WithLimit(4), time.Now().Add(5*time.Minute)
 		r.acquire("a", time.Hour, four)
@@ -199,6 +201,7 @@ func TestDeadHolderReturnsItsPermit(t *testing.T) {
 
 // Calls arrive at four times the capacity of a semaphore of four.
 func TestSemaphoreKeepsServingUnderOverload(t *testing.T) {
+	t.Parallel()
 	const limit, section, period = 4, 20 * time.Millisecond, 3 * time.Second
 	run := func(t *testing.T, processes int, timeout time.Duration) (sections int32) {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -283,6 +286,7 @@ func TestWithSharedKeepsAnEarlierLimit(t *testing.T) {
 }
 
 func TestBacklogDoesNotShutOtherProcessesOut(t *testing.T) {
+	t.Parallel()
 	for name, mode := range lockModes {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {

@@ -73,6 +73,7 @@ func TestSharedHoldersAreIndependent(t *testing.T) {
 }
 
 func TestSharedQueueGrantsWhileTicketsFit(t *testing.T) {
+	t.Parallel()
 	for name, process := range map[string][4]int{
 		"one process": {0, 0, 0, 0}, "four processes": {1, 2, 3, 4}, "readers together": {1, 1, 2, 1},
 	} {
@@ -293,6 +294,7 @@ func TestSharedWaiterNoticesADeadWriterAfterARelease(t *testing.T) {
 // Migration copies the scores of the leases but restores TTLs relative to the new
 // node's clock.
 func TestSharedLeasesSurviveMigrationToAnotherClock(t *testing.T) {
+	t.Parallel()
 	const leases, ms = "{lock:a}:leases:fence:queue", time.Millisecond
 	for _, skew := range []time.Duration{-time.Hour, -7 * ms, 0, 6 * ms, 7 * ms, 45 * time.Second, 48*time.Hour + 3*ms} {
 		t.Run(skew.String(), func(t *testing.T) {

@@ -45,6 +45,7 @@ var shutdownLoops = map[string]func(ctx context.Context, lk *redislock.Locker){
 // Each process cancels its workers, waits for them and closes its client. Only
 // a distant Redis requires Drain.
 func TestShutdownLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		processes int
 		rtt       time.Duration

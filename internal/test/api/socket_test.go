@@ -366,6 +366,7 @@ func TestSlowReleaseReplyIsNotDiscarded(t *testing.T) {
 }
 
 func TestOverloadWithDeadlinesClosesNoConnection(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk, w, _ := r.warmLocker()
 		r.Net.SetLatency(func() time.Duration { return 2500 * time.Microsecond })

@@ -16,6 +16,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -90,8 +91,10 @@ func (c *cutterConn) Read(b []byte) (int, error) {
 // Waiters retry whenever a subscription starts or ends. A flapping subscription
 // must not cause a storm of requests.
 func TestFlappingSubscriptionBacksOff(t *testing.T) {
+	t.Parallel()
 	const watched = 5 * time.Second
-	for life, names := range map[time.Duration]int{0: 100, 20 * time.Millisecond: 25, 500 * time.Millisecond: 25} {
+	n := redisserver.Rounds(10, 25)
+	for life, names := range map[time.Duration]int{0: 4 * n, 20 * time.Millisecond: n, 500 * time.Millisecond: n} {
 		for begin, most := range map[string]int{"later": 10 * names, "from the start": 15 * names} {
 			t.Run(life.String()+" "+begin, func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -170,6 +173,7 @@ func onTwoServers(t *testing.T, test func(t *testing.T, one, two *fakeRedis)) {
 // A failover moves a virtual address to the promoted replica. The old primary
 // stays up as a replica and still answers PING.
 func TestSubscriptionFollowsFailover(t *testing.T) {
+	t.Parallel()
 	onTwoServers(t, func(t *testing.T, old, promoted *fakeRedis) {
 		virtual := &virtualAddr{to: old}
 		lk := old.lockerOn(virtual.connect(t))
@@ -233,6 +237,7 @@ func (c *splitClient) count() int {
 }
 
 func TestSubscriptionOnWrongServerIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	onTwoServers(t, func(t *testing.T, r, other *fakeRedis) {
 		var channel atomic.Pointer[string]
 		other.OnCommand(func(cmd string, args ...string) string {

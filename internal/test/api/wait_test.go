@@ -20,6 +20,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -147,7 +148,8 @@ func TestCanceledWaitMatchesBothErrors(t *testing.T) {
 }
 
 func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
-	const rounds = 1_000
+	t.Parallel()
+	rounds := redisserver.Rounds(250, 1000)
 	races := map[string]func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration){
 		"free lock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
 			ctx, cancel := context.WithTimeout(t.Context(), after)
@@ -345,6 +347,7 @@ var outages = map[string]struct {
 }
 
 func TestWaiterSurvivesOutage(t *testing.T) {
+	t.Parallel()
 	for name, outage := range outages {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -503,6 +506,7 @@ func TestWaitForForeignLockWithoutExpiry(t *testing.T) {
 // Ten processes contend while connections are cut and replies are lost. No two
 // may hold a valid lock at once.
 func TestMutualExclusionUnderNetworkFaults(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return rand.N(2 * time.Millisecond) })
 		var mu sync.Mutex

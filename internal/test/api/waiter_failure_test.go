@@ -17,6 +17,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -264,6 +265,7 @@ func TestWaiterErrorOmitsOtherCallersErrors(t *testing.T) {
 // One bad request fails its whole batch. The others still succeed, because
 // their last attempt is sent unbatched.
 func TestRequestsSurvivePoisonedBatch(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return 5 * time.Millisecond })
 		lk := r.lockerOn(r.Connect(closeOnPoison, func(o *redis.Options) { o.MaxRetries = -1 }))
@@ -288,7 +290,7 @@ func TestRequestsSurvivePoisonedBatch(t *testing.T) {
 		}
 		for i := range 60 {
 			others.Go(func() {
-				for n := range 10 {
+				for n := range redisserver.Rounds(3, 10) {
 					lock, err := lk.Acquire(ctx, fmt.Sprint(i, n), time.Minute)
 					if err != nil {
 						t.Error(err)

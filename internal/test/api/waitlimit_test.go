@@ -234,6 +234,7 @@ func TestWaitLimitReportsExhaustedPool(t *testing.T) {
 }
 
 func TestWaitLimitRacingGrantLeaksNoLock(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("warm", time.Hour)
 		r.UseGoScripts()

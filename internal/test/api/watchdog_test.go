@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -56,7 +57,8 @@ func TestWatchdogIsOffByDefault(t *testing.T) {
 
 // The lock ends just as a renewal is due or in flight.
 func TestReleaseRacingRenewalLeavesNothing(t *testing.T) {
-	const ttl, rounds = 30 * time.Millisecond, 5_000
+	const ttl = 30 * time.Millisecond
+	rounds := redisserver.Rounds(500, 5000)
 	ends := map[string]func(t *testing.T, lk *redislock.Locker, after time.Duration){
 		"release": func(t *testing.T, lk *redislock.Locker, after time.Duration) {
 			lock, err := lk.Acquire(t.Context(), "a", ttl, redislock.WithWatchdog())
@@ -501,6 +503,7 @@ func TestRenewalOverlappingExtendIsIgnored(t *testing.T) {
 // However requests are delayed, lost or reordered, Redis keeps the key of a
 // held lock at least until Lock.Until.
 func TestValidityNeverExceedsTheLease(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) { checkValidity(t, r, rand.New(rand.NewPCG(seed, 1))) })
@@ -687,6 +690,7 @@ func TestLateExtendReplyKeepsLaterRenewals(t *testing.T) {
 }
 
 func TestRenewalsAreBatched(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const n, ttl = 200, 30 * time.Second
 		lk := r.locker()
@@ -715,6 +719,7 @@ func TestRenewalsAreBatched(t *testing.T) {
 
 // Locks that were acquired together must not all be renewed together.
 func TestRenewalsAreSpread(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.UseGoScripts()
 		const n, ttl = 8000, 30 * time.Second // spread over two seconds
@@ -741,6 +746,7 @@ func TestRenewalsAreSpread(t *testing.T) {
 
 // Without batching, ten connections would manage half of the renewals needed.
 func TestThousandLocksRenewOverTenConnections(t *testing.T) {
+	t.Parallel()
 	const n, ttl, held = 1000, 3 * time.Second, 4 * time.Second
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.UseGoScripts()
