@@ -139,7 +139,7 @@ func (f *processFleet) await(msg string, after time.Time) journalLine {
 				return line
 			}
 		}
-		require.Less(f.t, redisserver.Since(began), time.Minute, "no %q line", msg)
+		require.Less(f.t, time.Since(began), time.Minute, "no %q line", msg)
 	}
 }
 

@@ -20,10 +20,6 @@ const (
 	// DropRequest discards the request and all later ones, and closes the
 	// connection once earlier replies are delivered.
 	DropRequest
-	// Hold delays the request and later ones on its connection until
-	// Rule.Release. They are then forwarded even if the client has
-	// disconnected.
-	Hold
 	// HoldReply lets the server execute the request but delays the reply and
 	// later ones until Rule.Release.
 	HoldReply
@@ -40,10 +36,9 @@ type canned string
 // A plan describes how to handle one request and its reply. The zero value
 // forwards both.
 type plan struct {
-	hold        <-chan struct{} // if non-nil, delays the request until closed
-	local       bool            // the relay replies instead of the server
-	stopReading bool            // nothing more is read from the client
-	reply       packet          // delivery of the reply, and its data if local
+	local       bool   // the relay replies instead of the server
+	stopReading bool   // nothing more is read from the client
+	reply       packet // delivery of the reply, and its data if local
 }
 
 // never is never closed.
@@ -59,8 +54,6 @@ func (a builtinAction) plan(released <-chan struct{}) plan {
 		return plan{reply: packet{last: true}}
 	case DropRequest:
 		return plan{local: true, stopReading: true, reply: packet{last: true}}
-	case Hold:
-		return plan{hold: released}
 	default: // HoldReply
 		return plan{reply: packet{hold: released}}
 	}

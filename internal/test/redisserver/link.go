@@ -107,12 +107,7 @@ func (l *link) readRequests() {
 			l.requests.push(packet{data: req.raw})
 			continue
 		}
-		c := l.admit(req)
-		if c.plan.stopReading {
-			return
-		}
-		if c.command == "psync" {
-			l.copy(in, l.requests)
+		if c := l.admit(req); c.plan.stopReading {
 			return
 		}
 	}
@@ -138,7 +133,7 @@ func (l *link) admit(req request) *call {
 	}
 	l.tracker.push(c) // before the server can reply
 	if !c.plan.local {
-		l.requests.push(packet{data: req.raw, hold: c.plan.hold})
+		l.requests.push(packet{data: req.raw})
 	}
 	l.flushLocal()
 	return c
@@ -156,17 +151,14 @@ func (l *link) readReplies() {
 			}
 			return
 		}
-		if c := l.deliver(f); c != nil && c.command == "psync" {
-			l.copy(in, l.replies)
-			return
-		}
+		l.deliver(f)
 	}
 }
 
 // deliver queues f for the client according to its request's plan.
-func (l *link) deliver(f frame) *call {
+func (l *link) deliver(f frame) {
 	if len(f.raw) == 0 {
-		return nil
+		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -181,7 +173,6 @@ func (l *link) deliver(f frame) *call {
 	}
 	l.reply(p)
 	l.flushLocal()
-	return c
 }
 
 // flushLocal queues the relay's own replies that are next in order.
@@ -196,18 +187,6 @@ func (l *link) reply(p packet) {
 		p.due = time.Now().Add(time.Duration(d))
 	}
 	l.replies.push(p)
-}
-
-// copy forwards raw bytes. The replication stream after PSYNC is not RESP.
-func (l *link) copy(in *respReader, out *outbox) {
-	for {
-		chunk, err := in.chunk()
-		if err != nil {
-			l.readerEnded(out)
-			return
-		}
-		out.push(packet{data: chunk})
-	}
 }
 
 // malformed reports whether err is a protocol error. If so, it fails the test

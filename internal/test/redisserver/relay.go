@@ -14,8 +14,8 @@ import (
 // forwards all traffic unchanged.
 //
 // It records every request until ForgetRequests is called. It does not support
-// CLIENT REPLY or commands on a MONITOR connection, and it fails the test on
-// inline commands and TLS.
+// replication, CLIENT REPLY or commands on a MONITOR connection, and it fails
+// the test on inline commands and TLS.
 //
 // Its methods are safe for concurrent use.
 type Relay struct {
@@ -92,12 +92,7 @@ func (r *Relay) Conns() int { return len(r.open()) }
 // Once applies action to the next matching request. If several rules match, the
 // oldest wins. A rule that targets a reply is not used up if the connection
 // closes before the reply arrives.
-func (r *Relay) Once(match Match, action Action) *Rule { return r.Times(1, match, action) }
-
-// Times applies action to the next n requests that match.
-func (r *Relay) Times(n int, match Match, action Action) *Rule {
-	return r.ruleSet.add(match, action, n)
-}
+func (r *Relay) Once(match Match, action Action) *Rule { return r.ruleSet.add(match, action, 1) }
 
 // Always applies action to all requests that match, until Rule.Remove.
 func (r *Relay) Always(match Match, action Action) *Rule {
@@ -110,11 +105,6 @@ func (r *Relay) Requests(match Match) int { return r.ruleSet.count(match) }
 
 // ForgetRequests clears the recorded requests.
 func (r *Relay) ForgetRequests() { r.ruleSet.forget() }
-
-// OnRequest registers f to be called serially for each request, before rules
-// are applied. f may retain args, but must not modify it, block or call the
-// relay.
-func (r *Relay) OnRequest(f func(args []string)) { r.ruleSet.observe(f) }
 
 // Reroute routes new connections to target, like a virtual IP that has moved.
 // Existing connections are unaffected.

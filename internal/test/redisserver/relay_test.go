@@ -4,8 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
-	"sync"
+	"slices"
 	"testing"
 	"time"
 
@@ -35,35 +34,12 @@ func newFixture(t *testing.T, opts ...func(*redis.Options)) *fixture {
 	return s
 }
 
-func (s *fixture) incr() <-chan error {
-	return inBackground(func() error { return s.c.Incr(s.ctx, "n").Err() })
+func withArg(arg string) Match {
+	return func(args []string) bool { return slices.Contains(args, arg) }
 }
 
-func TestRequestsAreCountedAndObserved(t *testing.T) {
-	s := newFixture(t)
-	var mu sync.Mutex
-	var seen [][]string
-	s.OnRequest(func(args []string) {
-		mu.Lock()
-		defer mu.Unlock()
-		seen = append(seen, args)
-	})
-	s.ForgetRequests()
-	require.NoError(t, s.c.Set(s.ctx, "key:1", "v", 0).Err())
-	_, err := s.c.Pipelined(s.ctx, func(p redis.Pipeliner) error {
-		p.Get(s.ctx, "key:1")
-		p.Get(s.ctx, "key:2")
-		return nil
-	})
-	require.ErrorIs(t, err, redis.Nil)
-	require.Equal(t, 2, s.Requests(Command("GET")))
-	require.Equal(t, 2, s.Requests(ArgContains("y:1")))
-	require.Equal(t, 3, s.Requests(And(Any(), Command("get", "Set"))))
-	mu.Lock()
-	defer mu.Unlock()
-	require.Contains(t, seen, []string{"set", "key:1", "v"})
-	s.ForgetRequests()
-	require.Zero(t, s.Requests(Any()))
+func (s *fixture) incr() <-chan error {
+	return inBackground(func() error { return s.c.Incr(s.ctx, "n").Err() })
 }
 
 func TestSwallowReplyStallsOneConnection(t *testing.T) {
@@ -89,7 +65,7 @@ func TestSwallowedRequestIsNotExecuted(t *testing.T) {
 
 func TestDroppedReplyIsExecutedAndClosed(t *testing.T) {
 	s := newFixture(t)
-	rule := s.Once(ArgContains("b"), DropReply)
+	rule := s.Once(withArg("b"), DropReply)
 	p := s.c.Pipeline()
 	a, b := p.Incr(s.ctx, "a"), p.Incr(s.ctx, "b")
 	_, err := p.Exec(s.ctx)
@@ -103,7 +79,7 @@ func TestDroppedReplyIsExecutedAndClosed(t *testing.T) {
 
 func TestDroppedRequestTruncatesPipeline(t *testing.T) {
 	s := newFixture(t)
-	s.Once(ArgContains("b"), DropRequest)
+	s.Once(withArg("b"), DropRequest)
 	p := s.c.Pipeline()
 	a := p.Incr(s.ctx, "a")
 	p.Incr(s.ctx, "b")
@@ -122,33 +98,21 @@ func TestRetryingClientExecutesTwiceAfterADroppedReply(t *testing.T) {
 	require.EqualValues(t, 2, c.Incr(s.ctx, "n").Val())
 	require.Equal(t, 1, rule.Count())
 	require.Equal(t, 2, s.Requests(Command("incr")))
+	s.ForgetRequests()
+	require.Zero(t, s.Requests(Command("incr")))
 }
 
 func TestCannedReplyKeepsPipelineOrder(t *testing.T) {
 	s := newFixture(t)
-	rule := s.Times(2, Command("get"), ReplyWith("-LOADING Redis is loading\r\n"))
+	rule := s.Once(Command("get"), ReplyWith("-LOADING Redis is loading\r\n"))
 	p := s.c.Pipeline()
-	a, b, c, d := p.Incr(s.ctx, "a"), p.Get(s.ctx, "a"), p.Get(s.ctx, "a"), p.Get(s.ctx, "a")
+	a, b, c := p.Incr(s.ctx, "a"), p.Get(s.ctx, "a"), p.Get(s.ctx, "a")
 	_, err := p.Exec(s.ctx)
 	require.ErrorContains(t, err, "LOADING")
 	require.EqualValues(t, 1, a.Val())
 	require.ErrorContains(t, b.Err(), "LOADING")
-	require.ErrorContains(t, c.Err(), "LOADING")
-	require.Equal(t, "1", d.Val())
-	require.Equal(t, 2, rule.Count())
-}
-
-func TestHeldRequestSurvivesDisconnect(t *testing.T) {
-	s := newFixture(t)
-	rule := s.Once(Command("incr"), Hold)
-	reply := s.incr()
-	await(t, rule.Hit())
-	requireQuiet(t, reply)
-	require.NoError(t, s.c.Close())
-	require.Error(t, await(t, reply))
-	require.Nil(t, s.get("n"))
-	rule.Release()
-	require.Eventually(t, func() bool { return s.get("n") == "1" }, testTimeout, time.Millisecond)
+	require.Equal(t, "1", c.Val())
+	require.Equal(t, 1, rule.Count())
 }
 
 func TestHeldReplyIsExecutedBeforeRelease(t *testing.T) {
@@ -166,17 +130,16 @@ func TestRulesApplyUntilUsedUpOrRemoved(t *testing.T) {
 	s := newFixture(t)
 	no := ReplyWith("-ERR no\r\n")
 	always := s.Always(Command("get"), no)
-	twice := s.Times(2, Any(), ReplyWith("-ERR twice\r\n"))
+	once := s.Once(Command("get"), ReplyWith("-ERR once\r\n"))
 	for range 5 {
 		require.EqualError(t, s.c.Get(s.ctx, "k").Err(), "ERR no") // the oldest rule wins
 	}
 	require.Equal(t, 5, always.Count())
-	require.Zero(t, twice.Count())
+	require.Zero(t, once.Count())
 	always.Remove()
-	require.EqualError(t, s.c.Get(s.ctx, "k").Err(), "ERR twice")
-	require.EqualError(t, s.c.Ping(s.ctx).Err(), "ERR twice")
-	require.NoError(t, s.c.Ping(s.ctx).Err())
-	require.Equal(t, 2, twice.Count())
+	require.EqualError(t, s.c.Get(s.ctx, "k").Err(), "ERR once")
+	require.ErrorIs(t, s.c.Get(s.ctx, "k").Err(), redis.Nil)
+	require.Equal(t, 1, once.Count())
 	requireQuiet(t, s.Once(Command("nothing"), no).Hit())
 }
 
@@ -220,15 +183,14 @@ func TestBlackHoleStopsRepliesInFlight(t *testing.T) {
 
 func TestCutResetsOnlyOpenConnections(t *testing.T) {
 	s := newFixture(t)
-	rule := s.Once(Command("incr"), Hold)
+	rule := s.Once(Command("incr"), HoldReply)
 	reply := s.incr()
 	await(t, rule.Hit())
 	s.Cut()
 	require.Error(t, await(t, reply))
 	require.Zero(t, s.Conns())
-	rule.Release() // the cut discarded the held request
+	rule.Release() // the cut discarded the held reply
 	require.NoError(t, s.c.Ping(s.ctx).Err())
-	require.Nil(t, s.get("n"))
 	require.Equal(t, 1, s.Conns())
 }
 
@@ -260,7 +222,7 @@ func TestPubSubPassesInBothProtocols(t *testing.T) {
 			}
 			require.NoError(t, sub.Unsubscribe(s.ctx)) // from both
 			require.NoError(t, sub.Ping(s.ctx, "still"))
-			held := s.Once(ArgContains("there"), HoldReply) // the reply to this ping and no other
+			held := s.Once(withArg("there"), HoldReply) // the reply to this ping and no other
 			require.NoError(t, sub.Ping(s.ctx, "there"))
 			for range 2 {
 				require.Equal(t, "unsubscribe", receive(t, s, sub).(*redis.Subscription).Kind)
@@ -294,36 +256,6 @@ func TestSubscriptionCanBeRefusedAndSwallowed(t *testing.T) {
 	require.Equal(t, []any{"channel:b", int64(1)}, s.Server.Do(t, "pubsub", "numsub", "channel:b"))
 	_, err = mute.ReceiveTimeout(s.ctx, quietPeriod)
 	require.ErrorContains(t, err, "i/o timeout")
-}
-
-func TestReplicationPasses(t *testing.T) {
-	s := newFixture(t)
-	replica := Start(t)
-	s.Server.Do(t, "config", "set", "repl-diskless-sync-delay", "0")
-	host, port, err := net.SplitHostPort(s.Relay.Addr())
-	require.NoError(t, err)
-	replica.Do(t, "replicaof", host, port)
-	require.NoError(t, s.c.Set(s.ctx, "k", "v", 0).Err())
-	require.EqualValues(t, 1, s.waitReplicas(testTimeout))
-	// Valkey 9.1 counts a replica that has received its snapshot but not loaded
-	// it.
-	require.Eventually(t, func() bool { return replica.Do(t, "get", "k") == "v" }, testTimeout, 10*time.Millisecond)
-	s.BlackHole(true)
-	require.EqualValues(t, 0, s.waitReplicas(quietPeriod))
-	s.BlackHole(false)
-	require.EqualValues(t, 1, s.waitReplicas(testTimeout))
-}
-
-// waitReplicas does a write and returns how many replicas acknowledge it in
-// time.
-func (s *fixture) waitReplicas(timeout time.Duration) any {
-	c := s.Server.Client(s.Server.t, NoRetry, func(o *redis.Options) { o.PoolSize = 1 })
-	defer c.Close()
-	p := c.Pipeline()
-	p.Incr(s.ctx, "w")
-	n := p.Do(s.ctx, "wait", 1, timeout.Milliseconds())
-	_, _ = p.Exec(s.ctx)
-	return n.Val()
 }
 
 func TestRerouteAffectsOnlyNewConnections(t *testing.T) {

@@ -22,14 +22,6 @@ const (
 
 const howToInstall = "install it (apt-get install redis-server, brew install redis) or name one in " + EnvBinary
 
-// Require skips the test, with an installation hint, if redis-server is
-// unavailable. With REDISLOCK_REQUIRE_REDIS=1 it fails the test instead. Start
-// does the same check.
-func Require(t testing.TB) {
-	t.Helper()
-	findServer(t)
-}
-
 // Long skips a slow test unless REDISLOCK_LONG_TESTS is set, as it is in CI.
 func Long(t testing.TB) {
 	t.Helper()
@@ -46,7 +38,8 @@ func Rounds(few, many int) int {
 	return many
 }
 
-// findServer returns the path of the server binary, or ends the test.
+// findServer returns the path of the server binary. If there is none, it skips
+// the test, or fails it if EnvRequire is set.
 func findServer(t testing.TB) string {
 	t.Helper()
 	name := os.Getenv(EnvBinary)

@@ -44,17 +44,6 @@ func newRESPReader(conn io.Reader) *respReader {
 // partial returns the bytes consumed by the last, incomplete read.
 func (r *respReader) partial() []byte { return r.raw }
 
-// chunk returns whatever bytes come next, for a stream that is not RESP.
-func (r *respReader) chunk() ([]byte, error) {
-	r.raw = nil
-	if _, err := r.in.Peek(1); err != nil {
-		return nil, err
-	}
-	b := make([]byte, r.in.Buffered())
-	_, err := io.ReadFull(r.in, b)
-	return b, err
-}
-
 // request reads one array of bulk strings.
 func (r *respReader) request() (request, error) {
 	r.raw = nil

@@ -31,8 +31,8 @@ func (r *Rule) Hit() <-chan struct{} { return r.hit }
 // Count returns how many times the rule has fired; see Hit.
 func (r *Rule) Count() int { return int(r.fired.Load()) }
 
-// Release forwards the traffic delayed by Hold or HoldReply. Later matches are
-// counted but not delayed.
+// Release forwards the replies delayed by HoldReply. Later matches are counted
+// but not delayed.
 func (r *Rule) Release() { r.releaseOnce.Do(func() { close(r.released) }) }
 
 // Remove stops the rule from matching. Traffic already held stays held until
@@ -55,10 +55,9 @@ func (r *Rule) fire() {
 
 // A ruleSet holds a relay's rules and request log.
 type ruleSet struct {
-	mu        sync.Mutex
-	seen      [][]string
-	observers []func([]string)
-	rules     []*Rule
+	mu    sync.Mutex
+	seen  [][]string
+	rules []*Rule
 }
 
 func (s *ruleSet) add(match Match, action Action, times int) *Rule {
@@ -78,20 +77,11 @@ func (s *ruleSet) remove(r *Rule) {
 	s.rules = slices.DeleteFunc(s.rules, func(other *Rule) bool { return other == r })
 }
 
-func (s *ruleSet) observe(f func([]string)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.observers = append(s.observers, f)
-}
-
 // record logs a request and returns the oldest matching rule, or nil.
 func (s *ruleSet) record(args []string) *Rule {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.seen = append(s.seen, args)
-	for _, observe := range s.observers {
-		observe(args)
-	}
 	for _, r := range s.rules {
 		if r.left != 0 && r.match(args) {
 			if r.left > 0 {

@@ -165,9 +165,6 @@ func baseConfig(bin string) ([]string, error) {
 // Addr returns the server's host:port, which is stable across restarts.
 func (s *Server) Addr() string { return loopback(s.port) }
 
-// PID returns the ID of the current or most recent process.
-func (s *Server) PID() int { return s.current().pid() }
-
 // Pause sends SIGSTOP and waits for the process to stop. The kernel still
 // accepts connections and data, but the server does not reply.
 func (s *Server) Pause() { s.current().pause() }

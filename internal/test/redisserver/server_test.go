@@ -24,7 +24,7 @@ func TestKillRefusesAndRestartKeepsAddress(t *testing.T) {
 	t.Parallel()
 	s := Start(t)
 	c := s.Client(t, NoRetry)
-	addr, pid := s.Addr(), s.PID()
+	addr := s.Addr()
 	require.NoError(t, c.Set(testContext(t), "k", "v", 0).Err())
 	s.Kill()
 	require.Error(t, c.Ping(testContext(t)).Err())
@@ -33,7 +33,6 @@ func TestKillRefusesAndRestartKeepsAddress(t *testing.T) {
 	s.Kill() // a dead server stays dead
 	s.Restart()
 	require.Equal(t, addr, s.Addr())
-	require.NotEqual(t, pid, s.PID())
 	require.ErrorIs(t, c.Get(testContext(t), "k").Err(), redis.Nil)
 }
 
