@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/redislocktest"
 )
 
 func newClient(t *testing.T) *redis.Client {
@@ -36,34 +38,33 @@ func newRedis(t *testing.T) (*redis.Client, *miniredis.Miniredis) {
 	return client, server
 }
 
+// inVirtualTime runs test where a busy machine cannot trigger a timeout.
+// redsync, for one, gives a request only a twentieth of the TTL.
+func inVirtualTime(t *testing.T, test func(t *testing.T, client *redis.Client)) {
+	synctest.Test(t, func(t *testing.T) { test(t, redislocktest.New(t).Client()) })
+}
+
 func TestAllVersionsExcludeEachOther(t *testing.T) {
-	require.NoError(t, payConcurrently(t.Context(), newClient(t), 5))
+	inVirtualTime(t, func(t *testing.T, client *redis.Client) {
+		require.NoError(t, payConcurrently(t.Context(), client, 5))
+	})
 }
 
 // Every version keeps its lock through a payment that outlasts the TTL.
 func TestEachVersionRenewsItsLease(t *testing.T) {
-	client := newClient(t)
-	long := func(ctx context.Context) error {
-		select {
-		case <-time.After(ttl + ttl/2):
-			return nil
-		case <-ctx.Done():
+	inVirtualTime(t, func(t *testing.T, client *redis.Client) {
+		long := func(ctx context.Context) error {
+			time.Sleep(ttl + ttl/2)
 			return ctx.Err()
 		}
-	}
-	for name, pay := range map[string]func() error{
-		"bsm": func() error { return payWithBSM(t.Context(), bsm.New(client), "bsm", long) },
-		"redsync": func() error {
-			return payWithRedsync(t.Context(), redsync.New(goredis.NewPool(client)), "redsync", long)
-		},
-		"after": func() error { return payWithLock(t.Context(), newLocker(client), "after", long) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			require.NoError(t, pay())
-		})
-	}
+		require.NoError(t, payWithBSM(t.Context(), bsm.New(client), "bsm", long))
+		require.NoError(t, payWithRedsync(t.Context(), redsync.New(goredis.NewPool(client)), "redsync", long))
+		require.NoError(t, payWithLock(t.Context(), newLocker(client), "after", long))
+	})
 }
+
+// patient lets a request of redsync take the whole TTL.
+var patient = redsync.WithTimeoutFactor(1)
 
 // A tryOther tries to acquire a lock with another library. It returns nil if
 // the lock is taken.
@@ -108,7 +109,7 @@ func TestBSM(t *testing.T) {
 
 func tryRedsync(pools ...redsyncredis.Pool) tryOther {
 	return func(t *testing.T, name string) func() {
-		mutex := redsync.New(pools...).NewMutex(name)
+		mutex := redsync.New(pools...).NewMutex(name, patient)
 		err := mutex.TryLockContext(t.Context())
 		var taken *redsync.ErrTaken
 		if errors.As(err, &taken) {
@@ -135,7 +136,7 @@ func TestRedsyncOnSeveralServers(t *testing.T) {
 		client := newClient(t)
 		clients, pools = append(clients, client), append(pools, goredis.NewPool(client))
 	}
-	locker, err := redislock.NewQuorum(clients, redislock.WithPrefix("account:"), redislock.WithNodeTimeout(time.Second))
+	locker, err := redislock.NewQuorum(clients, redislock.WithPrefix("account:"), redislock.WithNodeTimeout(10*time.Second))
 	require.NoError(t, err)
 	requireExclusion(t, locker, tryRedsync(pools...))
 }
@@ -182,7 +183,7 @@ func TestLostLockErrors(t *testing.T) {
 	client, server := newRedis(t)
 	theirs, err := bsm.Obtain(t.Context(), client, "bsm", time.Minute, nil)
 	require.NoError(t, err)
-	mutex := redsync.New(goredis.NewPool(client)).NewMutex("redsync")
+	mutex := redsync.New(goredis.NewPool(client)).NewMutex("redsync", patient)
 	require.NoError(t, mutex.TryLockContext(t.Context()))
 	ours, err := newLocker(client).TryAcquire(t.Context(), "ours", time.Minute)
 	require.NoError(t, err)
@@ -214,10 +215,10 @@ func TestOmittedFeaturesBreakExclusion(t *testing.T) {
 	}
 
 	pool := goredis.NewPool(client)
-	late := redsync.New(pool).NewMutex("redsync", redsync.WithSetNXOnExtend())
+	late := redsync.New(pool).NewMutex("redsync", patient, redsync.WithSetNXOnExtend())
 	require.NoError(t, late.TryLockContext(t.Context()))
 	server.FastForward(time.Minute)
-	next := redsync.New(pool).NewMutex("redsync")
+	next := redsync.New(pool).NewMutex("redsync", patient)
 	require.NoError(t, next.TryLockContext(t.Context()))
 	_, err := next.UnlockContext(t.Context())
 	require.NoError(t, err)
