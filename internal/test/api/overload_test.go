@@ -165,6 +165,7 @@ func countOutcomes(outcomes []*outcome, match func(*outcome) bool) (n int) {
 func isCompleted(o *outcome) bool { return o.completed }
 
 func TestOverloadKeepsThroughput(t *testing.T) {
+	t.Parallel()
 	const ms = time.Millisecond
 	for _, l := range []openLoad{
 		{processes: 1, factor: 2, rtt: 5 * ms, section: 2 * ms, long: true},
@@ -216,6 +217,7 @@ func TestTimeoutsDoNotFloodASlowRedis(t *testing.T) {
 }
 
 func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
+	t.Parallel()
 	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
 	for name, mode := range lockModes {
 		for _, processes := range []int{1, 8} {
@@ -236,6 +238,7 @@ func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
 // Redis itself is the bottleneck, so every request for a call that is about to
 // give up takes a turn from one that could finish.
 func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
+	t.Parallel()
 	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
 	for name, mode := range lockModes {
 		t.Run(name, func(t *testing.T) {
@@ -256,6 +259,7 @@ func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
 
 // A round through all processes takes longer than any call has.
 func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
+	t.Parallel()
 	const warmUp, cycles = 200, 400
 	for name, mode := range lockModes {
 		for _, l := range []openLoad{
@@ -275,6 +279,7 @@ func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
 }
 
 func TestOneSlowHolderIsNoOverload(t *testing.T) {
+	t.Parallel()
 	const limit = 2 * time.Second
 	for name, mode := range lockModes {
 		for _, processes := range []int{1, 8} {
@@ -305,6 +310,7 @@ func TestOneSlowHolderIsNoOverload(t *testing.T) {
 
 // Every twentieth call has more time than the others.
 func TestOverloadServesPatientCalls(t *testing.T) {
+	t.Parallel()
 	const short = 200 * time.Millisecond
 	for kind, call := range limitedCalls {
 		for name, mode := range lockModes {
