@@ -591,7 +591,7 @@ func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {
 					token   string
 					queue   []string
 					scripts int
-					at      time.Time
+					at      time.Time // on the server, where the hold begins; the holder may hear late
 				}
 				grants := make(chan grant, 2*processes)
 				fakeredis.Concurrently(processes, func(int) {
@@ -602,7 +602,7 @@ func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {
 								time.Sleep(100 * time.Millisecond) // let the others queue
 							}
 							queue, _ := r.ZMembers("{lock:a}:queue")
-							grants <- grant{lock.Token(), queue, r.Requests("acquire") + r.Requests("keep"), time.Now()}
+							grants <- grant{lock.Token(), queue, r.Requests("acquire") + r.Requests("keep"), time.UnixMicro(lock.Fence())}
 							return nil
 						}, redislock.WithMinHold(hold))
 						if err != nil {
