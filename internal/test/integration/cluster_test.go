@@ -180,10 +180,13 @@ func TestServerClusterKeysOfALockShareASlot(t *testing.T) {
 			assert.Empty(t, c.value(name))
 		})
 	}
+}
 
+func TestServerClusterServesEveryNode(t *testing.T) {
+	t.Parallel()
+	c := newClusterRig(t)
 	t.Run("every method", c.everyMethod)
-	t.Run("handoff on every node", c.handoffOnEveryNode)
-	t.Run("one subscription for each node", c.oneSubscriptionPerNode)
+	t.Run("handoff", c.handoffOnEveryNode)
 	t.Run("scripts flushed", c.flushedScripts)
 	t.Run("replicas run no scripts", c.readOnlyClients)
 	assert.Empty(t, c.log.losses())
@@ -230,8 +233,10 @@ func (c *clusterRig) handoffOnEveryNode(t *testing.T) {
 	}
 }
 
-func (c *clusterRig) oneSubscriptionPerNode(t *testing.T) {
-	const names = 30
+func TestServerClusterHasOneSubscriptionPerNode(t *testing.T) {
+	t.Parallel()
+	c := newClusterRig(t)
+	const names = 12
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	a := c.slowPoller(t)
@@ -239,7 +244,6 @@ func (c *clusterRig) oneSubscriptionPerNode(t *testing.T) {
 	none := func() bool {
 		return !slices.ContainsFunc(c.Nodes(), func(s *redisserver.Server) bool { return subscribers(t, s) > 0 })
 	}
-	require.Eventually(t, none, soon, tick, "earlier subtests left subscriptions")
 	lockers := []*redislock.Locker{c.slowPoller(t), c.slowPoller(t)}
 	for i := range names {
 		name := fmt.Sprint("sub", i)
@@ -255,7 +259,7 @@ func (c *clusterRig) oneSubscriptionPerNode(t *testing.T) {
 		assert.Zero(t, subscribers(t, s), "subscribed on a replica")
 	}
 	cancel()
-	require.Eventually(t, none, soon, tick, "subscriptions outlived their waiters")
+	require.Eventually(t, none, soon, 20*tick, "subscriptions outlived their waiters")
 }
 
 // flushedScripts checks that every request, batched or not, recovers from

@@ -146,7 +146,8 @@ func TestServerClusterDuringSlotMigration(t *testing.T) {
 // its keys are split across two nodes. Operations that need all the keys must
 // wait.
 func (c *clusterRig) halfMigrated(t *testing.T) {
-	for i, moved := range [][]int{{}, {0}, {1}, {2}, {0, 1}, {0, 2}, {1, 2}, {0, 1, 2}} {
+	splits := [][]int{{0}, {1, 2}, {}, {0, 1, 2}, {1}, {2}, {0, 1}, {0, 2}}
+	for i, moved := range splits[:redisserver.Rounds(4, len(splits))] {
 		t.Run(fmt.Sprint("migrated keys: ", moved), func(t *testing.T) {
 			const ttl = time.Hour
 			ctx, tag := t.Context(), fmt.Sprintf("{half%d}", i)

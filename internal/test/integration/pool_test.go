@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -80,23 +80,12 @@ func TestServerPoolExhaustionIsReported(t *testing.T) {
 	releaseEach(t, hold(t, lk, "a", time.Minute), waited)
 }
 
-// tracingHook reads command arguments, as tracing hooks do.
-type tracingHook struct{ fakeredis.NopHook }
-
-func (tracingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		_ = cmd.String()
-		_ = cmd.Args()
-		return next(ctx, cmd)
-	}
-}
-
 // If a hook reads the arguments, the Locker cannot tell whether they were sent.
 func TestServerPoolExhaustionWithHook(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	client := r.server.Client(t, func(o *redis.Options) { o.PoolSize = 2 })
-	client.AddHook(tracingHook{})
+	client.AddHook(clienthook.Before(func(cmds ...redis.Cmder) { _, _ = cmds[0].String(), cmds[0].Args() }))
 	lk := r.lockerWith(client)
 	free := r.occupy(t, client, 2)
 	defer free()

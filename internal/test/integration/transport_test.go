@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/wrapped"
 	"github.com/redislock/redislock/internal/transport"
@@ -33,8 +34,8 @@ func TestServerClusterWaitsForReplicasOfTheRightPrimary(t *testing.T) {
 	c.Replicas(t, unreplicated)[0].Kill()
 
 	hooked, nodeHooked := c.Client(t), c.Client(t)
-	hooked.AddHook(prefixHook{})
-	nodeHooked.OnNewNode(func(node *redis.Client) { node.AddHook(prefixHook{}) })
+	hooked.AddHook(clienthook.PrefixKeys("t:"))
+	nodeHooked.OnNewNode(func(node *redis.Client) { node.AddHook(clienthook.PrefixKeys("t:")) })
 	for kind, client := range map[string]redislock.Client{"plain": c.Client(t), "hook": hooked, "node hook": nodeHooked} {
 		t.Run(kind, func(t *testing.T) {
 			shortWait := c.lockerWith(client, redislock.WithReplicas(1, 50*time.Millisecond))

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/wrapped"
 )
 
@@ -66,5 +67,34 @@ func TestServerDetectsWrappedClusterClient(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A hook on the cluster client also sees the requests that WithReplicas sends.
+func TestServerClusterKeyRewritingHook(t *testing.T) {
+	t.Parallel()
+	c := newClusterRig(t)
+	ctx := t.Context()
+	c.wrap = func(client *redis.ClusterClient) redislock.Client {
+		client.AddHook(clienthook.PrefixKeys("t:"))
+		return client
+	}
+	for kind, opts := range map[string][]redislock.Option{
+		"plain":        nil,
+		"WithReplicas": {redislock.WithReplicas(1, patience)},
+	} {
+		one, two := c.locker(t, opts...), c.locker(t, opts...)
+		for i := range 5 {
+			name := fmt.Sprintf("{%s%d}job", kind, i)
+			c.Primary(t, keyOf(name)).Do(t, "SCRIPT", "FLUSH")
+			lock, err := one.TryAcquire(ctx, name, time.Minute)
+			require.NoError(t, err)
+			_, err = two.TryAcquire(ctx, name, time.Minute)
+			require.ErrorIs(t, err, redislock.ErrNotAcquired)
+			assert.Equal(t, lock.Token(), c.Primary(t, keyOf(name)).Do(t, "GET", "t:"+keyOf(name)))
+			assert.Empty(t, c.value(name))
+			require.NoError(t, lock.Release(ctx))
+			assert.Zero(t, c.direct.Exists(ctx, "t:"+keyOf(name)).Val())
+		}
 	}
 }
