@@ -8,7 +8,18 @@
 -- include: reply
 -- include: hold
 -- include: heir
+-- include: lookouts
+-- include: recall
 -- include: successor
+
+-- The waiters have set their timers by a lease that may be much longer than the
+-- hold. The first one becomes a ready heir by retrying, if there is time for that.
+local function announce_hold(left)
+  local text = queue_head()
+  local first = text and parse_ticket(text)
+  if first and push(first) and tonumber(left) <= RESPONSE_WINDOW then make_heir(text) end
+  if text then alert_lookouts(left, text) end
+end
 
 do
   local token, ticket, successor, lifetime = ARGV[1], ARGV[3], ARGV[4], ARGV[5]
@@ -20,7 +31,6 @@ do
   if left then
     if not KEYS[3] then return answer(token, code) end
     withdraw(ticket)
-    -- Waiters have set their timers by a lease that may be much longer.
     announce_hold(left)
     if successor == '' then return answer(token, code) end
     local holder = (last_fence() or 0) .. ' kept:' .. string.match(current, '^[^ ]*(.*)$')

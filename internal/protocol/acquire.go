@@ -55,8 +55,8 @@ type AcquireReply struct {
 	HolderKnown bool          // Fence and Value describe the holder
 	Value       string        // the lock's value without the token
 
-	// A quorum sets these for a queued ticket.
-	Place   int64         // in the queue; on one Redis that is Server
+	// These describe a queued ticket.
+	Place   int64         // in a quorum's queue; on one Redis that is Server
 	Stagger time.Duration // how long after Left to check, so that those ahead go first
 
 	// The backend sets these.
@@ -67,6 +67,10 @@ type AcquireReply struct {
 
 // leftRevoked replaces the remaining lease in the reply to a revoked token.
 const leftRevoked = -3
+
+// staggers maps the CHECK codes of lua/lib/reply.lua to [AcquireReply.Stagger].
+// The short one exceeds the jitter of the first waiter's timer.
+var staggers = map[int64]time.Duration{1: 0, 2: 15 * time.Millisecond, 3: 24 * time.Hour}
 
 // ParseAcquire parses the reply of acquire.lua.
 func ParseAcquire(reply string) (AcquireReply, error) {
@@ -93,7 +97,9 @@ func parseRefusal(reply string) (AcquireReply, error) {
 	if n[0] == leftRevoked {
 		return AcquireReply{Server: n[1], Revoked: true}, nil
 	}
-	return AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] == 1, HolderKnown: true, Fence: n[3], Value: value}, nil
+	r := AcquireReply{Left: duration(n[0]), Server: n[1], HolderKnown: true, Fence: n[3], Value: value}
+	r.Stagger, r.Queued = staggers[n[2]]
+	return r, nil
 }
 
 // LeftBy reports whether an answered call left a lock or ticket in Redis, for its

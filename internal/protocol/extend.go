@@ -22,9 +22,11 @@ type ExtendArgs struct {
 
 // Request returns the request that runs the script.
 func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
-	script, needed, fallback := "extend", keys.ofHolder(), downToLock
+	script, needed, fallback := "extend", keys.ofHolder(), withoutLast
 	if keys.Shared {
 		fallback = nil
+	} else if !cfg.isQuorum() { // see lua/lib/heir.lua
+		needed = withoutHolders(keys.All())
 	}
 	args := []any{a.Token.arg, milliseconds(a.TTL), cfg.retention(a.TTL), "set"}
 	switch {

@@ -50,6 +50,14 @@ func withoutHolders(keys []any) []any {
 	return keys[:3]
 }
 
+// withoutLast drops one key, unless that is the lock key.
+func withoutLast(keys []any) []any {
+	if len(keys) == 1 {
+		return nil
+	}
+	return keys[:len(keys)-1]
+}
+
 // downToLock drops the keys of shared holders, and then all but the lock key.
 func downToLock(keys []any) []any {
 	if fewer := withoutHolders(keys); fewer != nil || len(keys) == 1 {

@@ -49,7 +49,7 @@
 //	         a handoff finds the Redis queue empty           granted by reply
 //	queued   reaches the front and its inbox is subscribed   granted by push
 //	         reaches the front and its inbox is not          none
-//	         the lock expires, and waiters must re-register  none
+//	         a grant expires unused, and all re-register     none
 //	         its waiter gives up or steps back (rule 3)      none
 //	granted  its waiter has left                             released
 //

@@ -14,7 +14,7 @@ local function close_shared()
   -- the lock and wake the waiters, so that they register again (roll.lua). As after
   -- any expiry, they cannot do so while the slot is migrating.
   redis.call('DEL', KEYS[1])
-  announce_lease('0', -1)
+  wake_all()
   return false
 end
 

@@ -1,36 +1,41 @@
--- Passing the lock on after a minimum hold. No release ends the hold, so the
--- waiters would all retry when its marker expires, and then all re-register.
+-- Who gets a lock whose lease has expired. If nothing was heard from its holder,
+-- that may have been a frozen waiter with more behind it, and all waiters must be
+-- asked (roll.lua). Otherwise the first one is the heir, and only a few others look
+-- out for the end of the lease (lookouts.lua).
 --
--- Instead the first waiter shows that it is not frozen by retrying during the
--- hold, which makes it the heir. The first request after the hold grants it the
--- lock, as a release would. The other waiters only set a timer as a fallback.
+-- The evidence is in the first ticket's score, so any grant takes it away.
 
--- include: recall
+-- An heir is READY if it has made a request during a minimum hold. It is PRESUMED
+-- if only the holder has made one.
+local READY, PRESUMED = 1, 2
+-- A presumed heir has half a microsecond off its score instead. It can be first for
+-- long, and a waiter that returns to an earlier place must still pass it.
+local READY_SCORE = -2
 
--- The heir is marked by a score that sorts before any time of arrival.
-local HEIR_SCORE = '-2'
-
-local function first_waiter()
-  local first = redis.pcall('ZRANGE', KEYS[3], '0', '0', 'WITHSCORES')
-  return first[1], first[2] and tonumber(first[2]) == tonumber(HEIR_SCORE)
+-- Returns the first ticket and its score, or nil.
+local function queue_head()
+  local head = redis.pcall('ZRANGE', KEYS[3], '0', '0', 'WITHSCORES')
+  return head[1], head[2] and tonumber(head[2])
 end
 
-local function has_heir()
-  local _, is_heir = first_waiter()
-  return is_heir
+-- Returns READY, PRESUMED or nil, given the last fence or nil. Waiters that came
+-- after the last grant were running then, so the first needs no mark.
+local function heir_state(fence)
+  local text, score = queue_head()
+  if score == READY_SCORE then return READY end
+  if text and (score % 1 ~= 0 or fence and score > tonumber(fence)) then return PRESUMED end
+  return nil
 end
 
--- Makes a ticket the heir if it is first in the queue.
+-- Records that the holder is running.
+local function presume_heir()
+  local text, score = queue_head()
+  if text and score % 1 == 0 then
+    redis.pcall('ZADD', KEYS[3], 'XX', string.format('%.1f', score - 0.5), text)
+  end
+end
+
+-- Makes a ticket the ready heir if it is first in the queue.
 local function make_heir(text)
-  if first_waiter() == text then redis.pcall('ZADD', KEYS[3], 'XX', HEIR_SCORE, text) end
-end
-
--- Tells the waiters that a minimum hold ends in left ms.
-local function announce_hold(left)
-  local text = first_waiter()
-  if not text then return end
-  local first = parse_ticket(text)
-  -- A short hold leaves no time for a retry.
-  if first and push(first) and tonumber(left) <= RESPONSE_WINDOW then make_heir(text) end
-  announce_lease('1', left)
+  if queue_head() == text then redis.pcall('ZADD', KEYS[3], 'XX', READY_SCORE, text) end
 end

@@ -16,6 +16,8 @@
 
 -- The most tickets that one pass over the queue serves or drops.
 local MOST_SERVED = 1000
+-- In place of a lease, this asks a waiter to retry at once.
+local RETRY_NOW = '-1'
 
 -- Returns the fields of a ticket, or nil. The metadata keeps its leading space.
 local function parse_ticket(text)
@@ -49,7 +51,7 @@ end
 -- Pushes "fence time[ holders]" to a waiter, or asks it to retry if grant is nil.
 -- It reports whether the server allowed that.
 local function push(ticket, grant)
-  return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 -1')))
+  return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 ' .. RETRY_NOW)))
 end
 
 -- Queues a ticket at place, unless it is queued already, and reports success.

@@ -18,8 +18,7 @@ local function tickets_between(first, last)
   return tickets
 end
 
--- Tells the waiters from the given rank on that the name is taken for left ms.
--- They retry at once if left is -1, and older clients always do.
-local function announce_lease(rank, left)
-  for _, ticket in ipairs(tickets_between(rank, LAST_RANK)) do push(ticket, '0 ' .. left) end
+-- Asks the waiters to retry.
+local function wake_all()
+  for _, ticket in ipairs(tickets_between('0', LAST_RANK)) do push(ticket) end
 end

@@ -22,8 +22,8 @@ local function is_inbox(id)
 end
 
 -- Prompts the holders to renew, and so to notice. Waiters in their processes may
--- be relying on the release without being queued. The holders' inboxes are not
--- known, so every inbox gets the message.
+-- be relying on the release without being queued. A lock does not record its
+-- holder's inbox, and Resume may have moved it, so every inbox gets the message.
 local function notify_holders(tokens, prefix_length, name_length)
   local prefix = string.sub(KEYS[1], -prefix_length - name_length, -name_length - 1)
   local pattern = string.gsub(prefix, '[%*%?%[%]\\]', '\\%0') .. 'inbox:*'

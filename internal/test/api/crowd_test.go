@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -12,14 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // The tests in this file count what a crowd of waiting processes costs a server.
 // Each limit holds for a small crowd and for a large one.
-
-// The commands of miniredis take time in proportion to the crowd, so the tests
-// take several times as long with 500.
-var largeCrowd = flag.Int("crowd", 100, "number of waiting processes in the large crowd")
 
 // A cost is the work of one server.
 type cost struct{ scripts, commands int }
@@ -41,14 +37,17 @@ type crowd struct {
 }
 
 // inCrowds runs test with each size of crowd, on one server and on a quorum.
-// Every node runs the same scripts, so the large crowd saves time with a quorum
-// of one.
+// Every node runs the same scripts, so a quorum of one saves time.
 func inCrowds(t *testing.T, test func(c *crowd)) {
 	for _, d := range []struct {
 		quorum      bool
 		nodes, size int
-	}{{false, 1, 50}, {false, 1, *largeCrowd}, {true, 3, 50}, {true, 1, *largeCrowd}} {
-		t.Run(fmt.Sprintf("quorum=%t/%d", d.quorum, d.size), func(t *testing.T) {
+		long        bool
+	}{{false, 1, 50, false}, {true, 1, 50, false}, {true, 3, 50, true}, {false, 1, 500, true}, {true, 1, 500, true}} {
+		t.Run(fmt.Sprintf("quorum=%t/nodes=%d/%d", d.quorum, d.nodes, d.size), func(t *testing.T) {
+			if d.long {
+				redisserver.Long(t)
+			}
 			inQuorum(t, d.nodes, func(t *testing.T, q *fakeQuorum) {
 				r := q.nodes[0]
 				c := &crowd{T: t, size: d.size, quorum: d.quorum, locker: q.locker}
@@ -124,6 +123,8 @@ var (
 	entry = cost{3, 90}
 	// few is the most that an event may cost which serves at most one waiter.
 	few = cost{15, 350}
+	// expiry is the most that the end of a lease or of a minimum hold may cost.
+	expiry = cost{20, 500}
 )
 
 // measure fails the test if f and all that it causes cost more than limit.
@@ -174,13 +175,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 			cancel()
 		})
 		c.measure("a renewal", few, func() { require.NoError(c, holder.Extend(c.Context(), time.Minute)) })
-		// One server sends each waiter two messages. Any one that is not frozen then
-		// takes the lock as soon as the hold ends.
-		messages := cost{0, 2}
-		if c.quorum {
-			messages = cost{}
-		}
-		c.measure("a handoff after a minimum hold", few.plus(c.size, messages), func() {
+		c.measure("a handoff after a minimum hold", expiry, func() {
 			c.release(holder)
 			time.Sleep(hold + 10*time.Millisecond)
 			holder = c.served(1)[0]
@@ -200,16 +195,48 @@ func TestCostOfWaitingWriters(t *testing.T) {
 
 		require.NoError(c, holder.Extend(c.Context(), time.Until(death)))
 		c.measure("a poll interval", cost{}.plus(c.size, check), func() { time.Sleep(time.Until(death) - time.Millisecond) })
-		// One server has all waiters register again, so that any number of frozen
-		// ones costs no further lease. A quorum grants nothing to absent waiters.
-		limit := cost{}.plus(2*c.size, check)
-		if c.quorum {
-			limit = cost{}.plus(20, check)
-		}
-		c.measure("the holder's death", limit, func() {
+		c.measure("the holder's death", expiry, func() {
 			time.Sleep(100 * time.Millisecond)
 			c.served(1)
 			time.Sleep(time.Second)
+		})
+	})
+}
+
+// The holder took a free lock, and dies without another request.
+func TestCostOfDeathBeforeFirstRenewal(t *testing.T) {
+	inCrowds(t, func(c *crowd) {
+		c.acquire(firstLull + time.Second)
+		time.Sleep(time.Millisecond) // the crowd comes after the grant
+		c.gather()
+		c.backOff()
+		c.measure("the holder's death", expiry, func() {
+			time.Sleep(time.Second + 10*time.Millisecond)
+			c.served(1)
+			time.Sleep(400 * time.Millisecond)
+		})
+	})
+}
+
+// Redis cannot tell this holder from a frozen waiter, and more may be frozen. So
+// one server asks them all, once. A quorum grants nothing to an absent waiter.
+func TestCostOfUnusedGrant(t *testing.T) {
+	inCrowds(t, func(c *crowd) {
+		holder, lk := c.acquire(time.Minute), c.locker()
+		next := waitFor(c.Context(), lk, "a", firstLull+time.Second)
+		time.Sleep(50 * time.Millisecond)
+		c.gather()
+		time.Sleep(time.Millisecond)
+		c.release(holder)
+		require.NoError(c, (<-next).err)
+		c.backOff()
+		limit := cost{}.plus(2*c.size, check)
+		if c.quorum {
+			limit = expiry
+		}
+		c.measure("the holder's death", limit, func() {
+			time.Sleep(time.Second + 100*time.Millisecond)
+			c.served(1)
 		})
 	})
 }
@@ -250,6 +277,7 @@ func TestCostOfReadersAtWritersDeath(t *testing.T) {
 	inCrowds(t, func(c *crowd) {
 		const lease = 50 * time.Millisecond
 		c.acquire(lease)
+		time.Sleep(time.Millisecond)
 		c.gather(asReader)
 		c.measure("the holder's death", few.plus(c.size, entry), func() {
 			time.Sleep(lease + 20*time.Millisecond)

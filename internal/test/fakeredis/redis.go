@@ -189,7 +189,7 @@ func (r *Redis) runGoScript(op string, args []string) string {
 	case "acquire":
 		ttl = args[7]
 	case "extend":
-		token, ttl = args[2], args[3]
+		token, ttl = args[3], args[4]
 	}
 	switch {
 	case op == "release" && held == token:
