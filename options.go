@@ -176,6 +176,9 @@ func WithReplicas(n int, timeout time.Duration) Option {
 // failed gets extra time to set up a connection, and more when many calls are
 // waiting for it. Less than 1 ms counts as 1 ms. WithNodeTimeout panics unless
 // d is positive.
+//
+// If a majority misses the default timeout, Acquire and Release allow longer
+// for their retries, a few seconds in total. A timeout set here stays as it is.
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
 	d = min(max(d, minNodeTimeout), protocol.MaxLease)

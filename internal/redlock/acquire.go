@@ -31,7 +31,9 @@ func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protoc
 	if a.NoWait {
 		r, err = op.try()
 	} else {
+		op.allowForSlowness()
 		r, err = op.takeTurn(a.Registration)
+		op.recordSlowness(err)
 	}
 	if r.Acquired && lease.From(r.Sent, c.TTL).Remaining(time.Now()) <= 0 {
 		return protocol.AcquireReply{Final: r.Final}, backend.ErrLate

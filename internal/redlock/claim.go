@@ -3,6 +3,7 @@ package redlock
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -20,6 +21,8 @@ type claim struct {
 	tries    int // attempts of a TryAcquire
 	unqueued int // consecutive attempts that left no ticket queued
 	ties     int // consecutive attempts that were neither won nor lost
+
+	slow atomic.Int32 // consecutive attempts for which a majority was too slow
 
 	// mu is held while a request is built and sent, so that nothing is sent
 	// after the claim has been closed.

@@ -19,6 +19,7 @@ const maxLinger = 5 * time.Millisecond
 func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol.ReleaseReply, error) {
 	op := c.begin(ctx, 0, cutoffFor(ctx))
 	defer op.end()
+	op.allowForSlowness()
 	revoked := false
 	r := op.vacate(a, func(n *node, text string) (bool, error) {
 		reply, err := protocol.ParseRelease(text)
@@ -60,6 +61,7 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 			err = undecided(ctx, r)
 		}
 	}
+	op.recordSlowness(err)
 	return reply, err
 }
 
