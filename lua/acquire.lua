@@ -110,7 +110,11 @@ end
 local function conclude(queued, last)
   if not last then
     withdraw(ticket)
-    if grant(own, retention) and limit then join(own, 0) end
+    if not grant(own, retention) then
+      redis.call('DEL', KEYS[1])
+    elseif limit then
+      join(own, 0)
+    end
   end
   if own.grant and not own.holders then return complete(own.fence) end
   if own.grant or own.err then return own.grant or own.err end

@@ -19,7 +19,8 @@ local left, fence = redis.call('PTTL', KEYS[1]), last_fence() or 0
 local since, revoked = shared_since(value)
 if since then
   local lease = token and select(2, standing(value, token))
-  value, left = (revoked and 'revoked:' or '') .. (lease and token or summarize_holders()), lease or left
+  if lease then value, left = token, lease else value = summarize_holders() end
+  if revoked then value = 'revoked:' .. value end
 end
 value = value or ''
 

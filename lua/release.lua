@@ -37,15 +37,16 @@ if failed(current) then return refused('GET', current) end
 withdraw(ticket)
 local own = successor ~= '' and parse_ticket(successor) or nil
 
--- Returns the reply, given the waiter that got the lock and how to describe it to
--- the successor. If no waiter did, it deletes the lock.
+-- Returns the reply, given the waiter that got the lock. If none did, it deletes the
+-- lock. The successor needs left and description only for a shared lock.
 local function finish(code, holder, left, description)
   if not holder then
     redis.call('DEL', KEYS[1])
     return code
   end
   if own and own.grant then return code .. ' ' .. NEXT_GRANTED .. ' ' .. own.grant end
-  left, description = own and own.retry or left or holder.ttl, description or holder.fence .. ' ' .. holder.metadata
+  if not description then left, description = holder.ttl, holder.fence .. ' ' .. holder.metadata end
+  if own and own.retry then left = own.retry end
   return code .. ' ' .. defer_successor(own and successor, lifetime, left, description)
 end
 
@@ -59,10 +60,10 @@ end
 -- include: standing
 -- include: depart
 
-local state, shared = standing(current, token)
+local state, shared_left = standing(current, token)
 local code = state == 'held' and DONE or REVOKED
 local vacant = true
-if shared_since(current) and KEYS[4] then vacant = depart(current, token, shared, retention) end
+if shared_since(current) and KEYS[4] then vacant = depart(current, token, shared_left ~= nil, retention) end
 if state and not vacant then return answer(token, code) end
 
 -- 4. The rest: a lost or revoked lock, a last shared holder, or shared waiters.

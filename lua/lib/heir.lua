@@ -21,16 +21,16 @@ end
 -- Returns READY, PRESUMED or nil, given the last fence or nil. Waiters that came
 -- after the last grant were running then, so the first needs no mark.
 local function heir_state(fence)
-  local text, score = queue_head()
+  local _, score = queue_head()
   if score == READY_SCORE then return READY end
-  if text and (score % 1 ~= 0 or fence and score > tonumber(fence)) then return PRESUMED end
+  if score and (score % 1 ~= 0 or fence and score > tonumber(fence)) then return PRESUMED end
   return nil
 end
 
 -- Records that the holder is running.
 local function presume_heir()
   local text, score = queue_head()
-  if text and score % 1 == 0 then
+  if score and score % 1 == 0 then
     redis.pcall('ZADD', KEYS[3], 'XX', string.format('%.1f', score - 0.5), text)
   end
 end

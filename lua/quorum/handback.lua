@@ -15,12 +15,13 @@ local ticket, place, lifetime = ARGV[5], ARGV[6], ARGV[7]
 
 local current = open_turn(grace_ms)
 if failed(current) then return refused('GET', current) end
-local state, shared = standing(current, token)
+local state, shared_left = standing(current, token)
+local shared = shared_left ~= nil
 local fence = state == 'held' and (shared and holder_record(token) or last_fence())
 local returned = fence and tonumber(fence) <= tonumber(bound)
 if returned then
   if shared then
-    if old ~= '' then add_holder(old, select(2, holder_record(token)), shared, fence) end
+    if old ~= '' then add_holder(old, select(2, holder_record(token)), shared_left, fence) end
     remove_holder(token)
   elseif old ~= '' then
     redis.call('SET', KEYS[1], old .. string.sub(current, #token + 1), 'PX', math.max(redis.call('PTTL', KEYS[1]), 1))

@@ -16,8 +16,7 @@ local granted, least = ARGV[6], ARGV[7]
 -- The common case returns early, because Redis rebuilds every function below on
 -- each run.
 if not more and not least and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
-  local value = redis.pcall('GET', KEYS[1])
-  if type(value) == 'string' and owns(value, token) then
+  if owns(redis.pcall('GET', KEYS[1]), token) then
     redis.call('DEL', KEYS[1])
     return answer(token, DONE)
   end

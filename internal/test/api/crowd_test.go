@@ -39,6 +39,7 @@ type crowd struct {
 // inCrowds runs test with each size of crowd, on one server and on a quorum.
 // Every node runs the same scripts, so a quorum of one saves time.
 func inCrowds(t *testing.T, test func(c *crowd)) {
+	t.Parallel()
 	for _, d := range []struct {
 		quorum      bool
 		nodes, size int

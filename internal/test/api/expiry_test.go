@@ -119,3 +119,17 @@ func TestTryAcquireAfterExpiryServesTheHeir(t *testing.T) {
 		require.Less(t, r.Requests(opAcquire)-before, len(waiters))
 	})
 }
+
+// The request has taken the key before it finds that the heir cannot have a fence.
+func TestFailedGrantToHeirLeavesNoLock(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.subscribeFrozenInbox()
+		_, err := r.ZAdd("{lock:a}:queue", -2, "heir 2000 5 1 frozen")
+		require.NoError(t, err)
+		_, err = r.SAdd("{lock:a}:fence", "x")
+		require.NoError(t, err)
+		_, err = r.locker().TryAcquire(t.Context(), "a", time.Minute)
+		require.ErrorContains(t, err, "WRONGTYPE")
+		require.False(t, r.Exists("lock:a"))
+	})
+}
