@@ -18,6 +18,7 @@ func TestFallbacksDropKeysUntilNoneIsOptional(t *testing.T) {
 	}
 	require.Equal(t, [][]any{{"lock", "fence", "queue"}}, attempts(withoutHolders))
 	require.Equal(t, [][]any{{"lock", "fence", "queue"}, {"lock"}}, attempts(downToLock))
+	require.Equal(t, [][]any{{"lock", "fence", "queue"}, {"lock", "fence"}, {"lock"}}, attempts(withoutLast)[1:])
 	require.Equal(t, [][]any{{"lock", "fence", "lock", "leases", "holders"}}, attempts(withoutQueue))
 }
 

@@ -133,3 +133,22 @@ func TestFailedGrantToHeirLeavesNoLock(t *testing.T) {
 		require.False(t, r.Exists("lock:a"))
 	})
 }
+
+// A renewal marks the first ticket, which must not pin it to the front.
+func TestReturningWaiterPassesTheHeir(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		const queue = "{lock:a}:queue"
+		holder := r.acquire("a", time.Hour)
+		first, second := r.queueLive(time.Second), r.queueLive(time.Second)
+		tickets, err := r.ZMembers(queue)
+		require.NoError(t, err)
+		_, err = r.ZRem(queue, tickets[0]) // as if it had missed a re-registration
+		require.NoError(t, err)
+		require.NoError(t, holder.Extend(t.Context(), time.Hour))
+		time.Sleep(time.Second)
+		require.NoError(t, holder.Release(t.Context()))
+		require.NoError(t, (<-first).err)
+		require.Empty(t, second)
+		require.NoError(t, (<-second).err)
+	})
+}
