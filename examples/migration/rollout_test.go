@@ -24,7 +24,8 @@ type payFunc func(context.Context, *redislock.Locker, string, func(context.Conte
 func shareOfOld(t *testing.T, pay payFunc) (share float64) {
 	synctest.Test(t, func(t *testing.T) {
 		r := redislocktest.New(t)
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		end := time.Now().Add(30 * time.Second)
+		ctx, cancel := context.WithDeadline(t.Context(), end)
 		defer cancel()
 		var byOld, byNew atomic.Int64
 		var processes sync.WaitGroup
@@ -36,7 +37,8 @@ func shareOfOld(t *testing.T, pay payFunc) (share float64) {
 						time.Sleep(50 * time.Millisecond)
 						return nil
 					})
-					assert.True(t, err == nil || ctx.Err() != nil, "%v", err)
+					// A socket can reach the deadline before ctx does.
+					assert.True(t, err == nil || !time.Now().Before(end), "%v", err)
 					time.Sleep(rand.N(40 * time.Millisecond))
 				}
 			})
