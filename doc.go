@@ -54,9 +54,9 @@
 // The lock is lost when that time runs out, or when Redis reports that the key
 // no longer holds the token. A lost lock never becomes valid again.
 //
-// The watchdog renews the lease every third of the TTL. It is on in WithLock
-// and WithLocks, and Acquire starts it if [WithWatchdog] is given. Without it,
-// a holder notices a deleted key only when it next calls Redis.
+// The watchdog renews the lease every third of the TTL. It is on in WithLock,
+// WithLocks and Once, and Acquire starts it if [WithWatchdog] is given. Without
+// it, a holder notices a deleted key only when it next calls Redis.
 //
 // # Contexts
 //

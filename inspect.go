@@ -164,10 +164,10 @@ func isUnlisted(err error) bool {
 // overlap with the next holder. Revoke also cancels a [WithMinHold] period.
 //
 // A holder with a watchdog finds out within a third of the TTL. It finds out at
-// once if it uses this Locker, or one that has a subscription because it is
-// waiting for some lock. A holder without a watchdog may never find out, and
-// another library never does; the name is then freed when the lease ends. Use
-// [Locker.Break] for a key without an expiry.
+// once if it uses this Locker, or if its own Locker is subscribed to Redis, as
+// it is while waiting for any lock. A holder without a watchdog may never find
+// out, and another library never does; the name is then freed when the lease
+// ends. Use [Locker.Break] for a key without an expiry.
 //
 // Revoke returns the previous state of the lock, without the token. If the lock
 // is free, the error matches [ErrNotHeld]. Revoking a revoked lock succeeds. If

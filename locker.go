@@ -42,7 +42,7 @@ type Client interface {
 // log and event delivery are in progress; a request may outlive its caller
 // until the client times out. While there are waiters, and for a few seconds
 // after, it keeps one subscription per server. While locks are held, it
-// compares the local clocks once a second.
+// compares the wall clock with the monotonic clock once a second.
 type Locker struct {
 	naming  protocol.Naming
 	backend backend.Backend

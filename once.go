@@ -12,7 +12,7 @@ import (
 )
 
 // Once calls fn under the named lock, like [Locker.WithLock], unless this tick
-// or a later one has been completed under that name. It lets replicas share a
+// or a later one has been completed under that name. It lets hosts share a
 // scheduled job: each passes the time at which the run was due. Ticks are
 // compared in milliseconds. Package schedule derives them from a schedule, and
 // suits most uses.
@@ -53,7 +53,7 @@ func (lk *Locker) Once(ctx context.Context, name string, tick time.Time, ttl tim
 		if pending, err := lock.tickPending(held, due); !pending {
 			lock.mu.Lock()
 			defer lock.mu.Unlock()
-			lock.minHold = 0 // or each replica would add a hold of its own
+			lock.minHold = 0 // or each host would add a hold of its own
 			return err
 		}
 		ran = true

@@ -289,8 +289,8 @@ func WithMaxHold(d time.Duration) AcquireOption {
 // option again, and also counts from the grant. [Info.Kept] reports a name in
 // this state.
 //
-// To keep a late replica from repeating a periodic job, combine it with
-// WithWait(0), and choose d above the replicas' clock skew and below the period
+// To keep a late host from repeating a periodic job, combine it with
+// WithWait(0), and choose d above the hosts' clock skew and below the period
 // minus that skew. [Locker.Once] needs no such estimate.
 func WithMinHold(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.minHold = min(d, protocol.MaxLease) }
@@ -334,8 +334,8 @@ func WithLimit(n int) AcquireOption {
 	return func(o *acquireOptions) { o.shared, o.limit = true, n }
 }
 
-// WithNewToken makes [Locker.Resume] replace the token and the fence, so
-// that only one Resume of a token succeeds. Use it when the token may be delivered
+// WithNewToken makes [Locker.Resume] replace the token and the fence, so that
+// only one Resume of a token succeeds. Use it when the token may be delivered
 // twice, as through a message queue. Other calls ignore it.
 //
 // In rare cases a second Resume still succeeds, because a delayed request of the

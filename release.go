@@ -33,7 +33,7 @@ const releaseGrace = 25 * time.Millisecond
 // unreported in these cases:
 //   - Nobody has acquired the name since, or its fence record is gone.
 //   - The name is acquired again between the two requests, as a busy one is.
-//     A reader that joins the present shared holders hides nothing.
+//     A reader that only joins the present shared holders does not count.
 //   - The lock is shared, and the name is free again or still has the group of
 //     holders that the lock belonged to.
 //

@@ -26,7 +26,7 @@ type NoRetryCmd struct {
 	writes   *writeRecorder // nil unless recordWrites was called
 	progress *progress      // nil if the command has no Call
 	tag      string         // see Request.Tag
-	copyArgs bool           // hooks cannot modify the arguments
+	copyArgs bool           // Args returns a copy, so hooks cannot modify them
 
 	reply string // reply and err are set by settle
 	err   error

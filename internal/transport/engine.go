@@ -36,8 +36,8 @@ type Engine interface {
 	// RefreshTopology looks for a failover in the background after a request
 	// for key has timed out. The key is empty if the request had none.
 	RefreshTopology(key string)
-	// PoolShortage describes the connection pool of the server that owns key if it
-	// is exhausted, and returns "" otherwise.
+	// PoolShortage describes the connection pool of the server that owns key if
+	// it is exhausted, and returns "" otherwise.
 	PoolShortage(key string) string
 	// Primaries returns the servers that share the keyspace. It may block past
 	// the end of ctx.

@@ -103,6 +103,7 @@ func notReplicated(reason string, class Class) error {
 var (
 	// errReplaced is the error of a call that a stallMonitor gave up on.
 	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | MayRunLater}
-	// errWrongReply does not quote the reply, which may be the application's data.
+	// errWrongReply does not quote the reply, which may be the application's
+	// data.
 	errWrongReply error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | MayRunLater}
 )
