@@ -220,8 +220,11 @@ func TestServerQuorumWaitersTakeTurnsUnderACL(t *testing.T) {
 		require.True(t, eventually(func() bool { return inspect(t, lk, "a").Waiters == i+1 }), "waiter did not queue")
 	}
 	releaseEach(t, lock)
-	// A waiter that is slow to claim its turn loses it, so the order may vary.
-	serveAll(t, lock.Fence(), waiters...)
+	for _, wait := range waiters { // a waiter out of turn would block the first
+		next, err := wait(t)
+		require.NoError(t, err)
+		releaseEach(t, next)
+	}
 	require.Empty(t, aclDenials(t, q.nodes[0].direct))
 }
 

@@ -18,7 +18,7 @@ const (
 	// soon is the timeout for any event. Only a failing test waits this long.
 	soon = 30 * time.Second
 	// patience is the timeout for healthy replicas and quorum nodes.
-	patience = 10 * time.Second
+	patience = 5 * time.Second
 	// renewedTTL is for locks whose renewal a test awaits. They are renewed
 	// after 2s and survive a stall of almost 4s.
 	renewedTTL = 6 * time.Second

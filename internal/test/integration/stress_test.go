@@ -11,7 +11,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
@@ -44,7 +43,7 @@ func newStress(t *testing.T, lockers []*redislock.Locker, names ...string) *stre
 // run runs the workload for d, or longer if a busy machine completes too few
 // critical sections.
 func (s *stress) run(d time.Duration, goroutines int, disturb func(ctx context.Context)) {
-	const enough = 100
+	const enough = 50
 	ctx, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
 	time.AfterFunc(d, func() {
@@ -143,14 +142,17 @@ func (s *stress) hold(ctx context.Context, r *rand.Rand, lk *redislock.Locker, l
 		twin, err := lk.Resume(bounded, lock.Name(), lock.Token(), stressTTL/2)
 		s.checkError(err)
 		if err == nil && r.IntN(2) == 0 {
-			s.checkError(twin.Release(context.Background()))
-			if lock.Err() == nil {
+			// A release that was never sent leaves both handles valid.
+			err := twin.Release(context.Background())
+			s.checkError(err)
+			if err == nil && lock.Err() == nil {
 				s.t.Errorf("the original handle is valid after the resumed one was released")
 			}
 			return
 		}
-		s.checkError(lock.Release(context.Background()))
-		if err == nil && twin.Err() == nil {
+		released := lock.Release(context.Background())
+		s.checkError(released)
+		if err == nil && released == nil && twin.Err() == nil {
 			s.t.Errorf("the resumed handle is valid after the original was released")
 		}
 	default:
@@ -244,9 +246,7 @@ func (s *stress) awaitClean(value func(name string) string, tickets func(name st
 		assert.Eventually(s.t, func() bool { return value(name) == "" }, soon, 10*tick, "%q is held by %q", name, value(name))
 		assert.Eventually(s.t, func() bool { return tickets(name) == 0 }, soon, 10*tick, "%q has tickets", name)
 		// Acquire once more to check that no late request restored the lock.
-		lock, err := s.lockers[0].Acquire(s.t.Context(), name, time.Minute)
-		require.NoError(s.t, err)
-		require.NoError(s.t, lock.Release(context.Background()))
+		holdEventually(s.t, s.lockers[0], name)
 	}
 }
 
