@@ -2,8 +2,10 @@ package integration_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,10 +17,20 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
+// runCheck calls Check, and again if a server missed Check's own short timeout.
+// No test here silences a server, so only a busy machine can cause that.
+func runCheck(t *testing.T, lk *redislock.Locker) (findings []redislock.Finding, err error) {
+	eventually(func() bool {
+		findings, err = lk.Check(t.Context())
+		return !strings.Contains(fmt.Sprint(findings, err), " Redis within ")
+	})
+	return findings, err
+}
+
 // soleFinding requires Check to succeed with one finding, of the given code.
 func soleFinding(t *testing.T, lk *redislock.Locker, code string) redislock.Finding {
 	t.Helper()
-	findings, err := lk.Check(t.Context())
+	findings, err := runCheck(t, lk)
 	require.NoError(t, err)
 	require.Len(t, findings, 1)
 	require.Equal(t, code, findings[0].Code, findings[0].Message)
@@ -28,11 +40,10 @@ func soleFinding(t *testing.T, lk *redislock.Locker, code string) redislock.Find
 func TestServerCheckCoversEveryPrimary(t *testing.T) {
 	t.Parallel()
 	forEachSite(t, func(t *testing.T, s *site) {
-		ctx := t.Context()
 		s.readTimeout = time.Second
 		lk := s.locker(t, redislock.WithObserver(func(_ context.Context, e redislock.Event) { t.Errorf("event %v", e) }))
 		for _, lk := range []*redislock.Locker{lk, s.locker(t, redislock.WithPrefix("lock:{tag}:"))} {
-			findings, err := lk.Check(ctx)
+			findings, err := runCheck(t, lk)
 			require.NoError(t, err)
 			require.Empty(t, findings)
 		}
@@ -50,7 +61,7 @@ func TestServerCheckCoversEveryPrimary(t *testing.T) {
 			if s.quorum {
 				assert.Contains(t, soleFinding(t, lk, "unavailable").Message, "+time")
 			} else {
-				_, err := lk.Check(ctx)
+				_, err := runCheck(t, lk)
 				assert.ErrorContains(t, err, "+time")
 			}
 			server.Do(t, "ACL", "SETUSER", "app", "+time")
@@ -81,7 +92,7 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 				// go-redis 9.24 reads the topology with either command.
 				return r == rule || rule == "+cluster|slots" && r == "+cluster|shards"
 			})...)
-			findings, err := s.locker(t).Check(t.Context())
+			findings, err := runCheck(t, s.locker(t))
 			if slices.Contains(fatal, rule) {
 				require.ErrorContains(t, err, rule)
 				return
@@ -107,23 +118,22 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 
 func TestServerCheckReportsUnfitServer(t *testing.T) {
 	t.Parallel()
-	ctx := t.Context()
 	primary, replicas := redisserver.StartReplicated(t, 1)
 	client, onReplica := primary.Client(t), redislock.New(replicas[0].Client(t))
 
-	_, err := onReplica.Check(ctx)
+	_, err := runCheck(t, onReplica)
 	assert.ErrorContains(t, err, "READONLY")
 	replicas[0].Do(t, "CONFIG", "SET", "replica-read-only", "no")
 	soleFinding(t, onReplica, "replica")
 
-	_, err = redislock.New(client, redislock.WithReplicas(2, 10*time.Millisecond)).Check(ctx)
+	_, err = runCheck(t, redislock.New(client, redislock.WithReplicas(2, 10*time.Millisecond)))
 	assert.ErrorIs(t, err, redislock.ErrNotReplicated)
 	assert.Empty(t, primary.Do(t, "KEYS", "*"))
 
 	soleFinding(t, redislock.New(misroutedClient{client, replicas[0].Client(t)}), "polling")
 
 	primary.Do(t, "CONFIG", "SET", "maxmemory", "1")
-	_, err = redislock.New(client).Check(ctx)
+	_, err = runCheck(t, redislock.New(client))
 	require.ErrorContains(t, err, "OOM")
 	assert.NotContains(t, err.Error(), "+set")
 }

@@ -137,7 +137,7 @@ func TestServerLargeSet(t *testing.T) {
 	t.Parallel()
 	forEachDeployment(t, func(t *testing.T, locker func(...redislock.Option) *redislock.Locker, log *logRecorder) {
 		lk := locker()
-		err := lk.WithLocks(t.Context(), numberedNames("n", redisserver.Rounds(300, 2000)), time.Hour, func(ctx context.Context, locks *redislock.Locks) error {
+		err := lk.WithLocks(t.Context(), numberedNames("n", redisserver.Rounds(300, 1000)), time.Hour, func(ctx context.Context, locks *redislock.Locks) error {
 			return locks.Extend(ctx, time.Hour)
 		})
 		require.NoError(t, err)

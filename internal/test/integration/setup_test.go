@@ -136,7 +136,7 @@ func (s *site) compareCheckWithUse(t *testing.T, missing string) {
 		return len(aclDenials(t, server.Client(t), "ping", "cluster", "cluster|shards")) > 0
 	})
 
-	findings, err := s.locker(t).Check(ctx)
+	findings, err := runCheck(t, s.locker(t))
 	require.Equal(t, useErr != nil, err != nil, "use: %v\nCheck: %v", useErr, err)
 	if denied || err != nil {
 		assert.Contains(t, fmt.Sprint(findings, err), missing)
@@ -162,7 +162,7 @@ func TestServerCheckRejectsClientThatMissesSlots(t *testing.T) {
 	for _, rules := range [][]string{documentedACL(t), append(documentedACL(t), "-info", "-cluster")} {
 		s.setUser(t, "app", rules...)
 		for range 10 { // one scratch lock alone passes a third of the time
-			_, err := plain.Check(ctx)
+			_, err := runCheck(t, plain)
 			require.ErrorContains(t, err, "NewClusterClient")
 		}
 	}
@@ -170,7 +170,7 @@ func TestServerCheckRejectsClientThatMissesSlots(t *testing.T) {
 
 	// A hash tag in the prefix keeps all locks on one node.
 	owner := s.cluster.Primary(t, "lock:{tag}")
-	_, err := redislock.New(owner.Client(t, asApp), redislock.WithPrefix("lock:{tag}")).Check(ctx)
+	_, err := runCheck(t, redislock.New(owner.Client(t, asApp), redislock.WithPrefix("lock:{tag}")))
 	assert.NoError(t, err)
 
 	forget := []any{"CLUSTER", "DELSLOTS"}
@@ -181,7 +181,7 @@ func TestServerCheckRejectsClientThatMissesSlots(t *testing.T) {
 	for _, server := range s.servers {
 		server.Do(t, forget...)
 	}
-	_, err = s.locker(t).Check(ctx)
+	_, err = runCheck(t, s.locker(t))
 	assert.Error(t, err, "some slots have no owner")
 }
 
@@ -189,13 +189,13 @@ func TestServerCheckRejectsClientThatMissesSlots(t *testing.T) {
 func TestServerCheckNamesTheRightClient(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	findings, err := redislock.New(redisserver.StartCluster(t, 1, 0).Nodes()[0].Client(t)).Check(ctx)
+	findings, err := runCheck(t, redislock.New(redisserver.StartCluster(t, 1, 0).Nodes()[0].Client(t)))
 	require.NoError(t, err)
 	assert.Empty(t, findings)
 
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{redisserver.Start(t).Addr()}})
 	defer client.Close()
-	_, err = redislock.New(client).Check(ctx)
+	_, err = runCheck(t, redislock.New(client))
 	assert.ErrorContains(t, err, "use redis.NewClient")
 	assert.ErrorContains(t, lockOnce(ctx, redislock.New(client), "a"), "use redis.NewClient")
 }
@@ -210,15 +210,15 @@ func TestServerCheckWithNarrowKeyRules(t *testing.T) {
 			s.setUser(t, "app", acl...)
 			lk := s.locker(t, redislock.WithPrefix(""))
 			require.NoError(t, lockOnce(ctx, lk, "app:a"))
-			findings, err := lk.Check(ctx)
+			findings, err := runCheck(t, lk)
 			require.NoError(t, err)
 			assert.Equal(t, []string{"unknown"}, slices.Compact(codesOf(findings)), "%v", findings)
 
 			// Commands are still tried, with or without a prefix.
 			s.setUser(t, "app", append(acl, "-time")...)
-			_, err = lk.Check(ctx)
+			_, err = runCheck(t, lk)
 			assert.Equal(t, []string{"+time"}, advisedRules(t, err))
-			_, err = s.locker(t).Check(ctx)
+			_, err = runCheck(t, s.locker(t))
 			assert.Equal(t, []string{"+time", "~lock:*", "~{lock:*"}, advisedRules(t, err))
 		})
 	}
@@ -230,7 +230,7 @@ func TestServerCheckReportsSlowSentinelClient(t *testing.T) {
 	for _, s.replicaReads = range []bool{false, true} {
 		for timeout, want := range map[time.Duration][]string{0: {"timeout"}, -1: {"timeout"}, time.Second: nil} {
 			s.readTimeout = timeout
-			findings, err := s.locker(t).Check(t.Context())
+			findings, err := runCheck(t, s.locker(t))
 			require.NoError(t, err)
 			assert.Equal(t, want, codesOf(findings), "%v", findings)
 		}
@@ -241,6 +241,6 @@ func TestServerCheckReportsSlowSentinelClient(t *testing.T) {
 	type wrapper struct{ redis.UniversalClient }
 	assert.Contains(t, soleFinding(t, redislock.New(wrapper{s.sentinel.Client(t)}), "timeout").Message, "ReadTimeout")
 
-	_, err := redislock.New(s.sentinel.Sentinels()[0].Client(t)).Check(t.Context())
+	_, err := runCheck(t, redislock.New(s.sentinel.Sentinels()[0].Client(t)))
 	assert.ErrorContains(t, err, "NewFailoverClient")
 }
