@@ -119,9 +119,10 @@ func (e *Error) Error() string {
 func (e *Error) Unwrap() error { return e.Err }
 
 // A notRunError matches ErrNotRun but keeps the message of its cause.
-type notRunError struct{ error }
+type notRunError struct{ cause error }
 
-func (e notRunError) Unwrap() []error { return []error{e.error, ErrNotRun} }
+func (e notRunError) Error() string   { return e.cause.Error() }
+func (e notRunError) Unwrap() []error { return []error{e.cause, ErrNotRun} }
 
 // quote returns text quoted on one line and truncated to maxText.
 func quote(text string) string {

@@ -156,12 +156,12 @@ func formatLease(d time.Duration) string {
 // A refusedError wraps an error that matches ErrNotAcquired, and replaces the
 // generic text with a description of the holder.
 type refusedError struct {
-	error
+	cause  error
 	holder string
 }
 
 func (e refusedError) Error() string {
-	return e.holder + strings.TrimPrefix(e.error.Error(), ErrNotAcquired.Error())
+	return e.holder + strings.TrimPrefix(e.cause.Error(), ErrNotAcquired.Error())
 }
 
-func (e refusedError) Unwrap() error { return e.error }
+func (e refusedError) Unwrap() error { return e.cause }

@@ -125,7 +125,7 @@ func (l *Lock) beginRelease() (r *release, begun bool) {
 }
 
 // errGoexit is the result of a release whose goroutine a client hook has ended.
-var errGoexit error = new(transport.PanicError)
+var errGoexit = error(new(transport.PanicError))
 
 // releaseInline runs r in the goroutine of a caller that cannot be canceled,
 // which is much faster. To bound the wait, it stops retrying when the lease
