@@ -8,20 +8,20 @@ import (
 )
 
 func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error) {
-	call, reply, err := c.s.conn.Send(ctx, c.beginRelease(a))
+	call, reply, err := c.s.conn.Send(ctx, c.releaseRequest(a))
 	return c.endRelease(ctx, a.Next.To, call, reply, err)
 }
 
 func (c *singleClaim) StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error)) {
-	call := c.s.conn.Start(ctx, c.beginRelease(a))
+	call := c.s.conn.Start(ctx, c.releaseRequest(a))
 	call.WhenDone(func() {
 		reply, err := c.s.conn.Result(ctx, call)
 		done(c.endRelease(ctx, a.Next.To, call, reply, err))
 	})
 }
 
-// beginRelease records an attempt to release and returns its request.
-func (c *singleClaim) beginRelease(a ReleaseAttempt) transport.Request {
+// releaseRequest records an attempt to release and returns its request.
+func (c *singleClaim) releaseRequest(a ReleaseAttempt) transport.Request {
 	args := protocol.ReleaseArgs{Token: c.Token, Next: a.Next.Ticket, Kept: a.Kept}
 	c.mu.Lock()
 	c.releasing, c.kept, c.leased = true, a.Kept, a.TTL
