@@ -51,22 +51,27 @@ func (l *load) missed(w *Waiter, now time.Time) {
 // misses say nothing about the load.
 type stall struct{ from, to time.Time }
 
-// lengthFor returns how long s lasted, or 0 if w joined after it.
-func (s stall) lengthFor(w *Waiter) time.Duration {
-	if !s.to.After(w.joined) {
-		return 0
+// cost returns how much of its time w has lost to s.
+func (s stall) cost(w *Waiter) time.Duration { return s.to.Sub(later(s.from, w.joined)) }
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
 	}
-	return s.to.Sub(s.from)
+	return b
 }
 
-// excuses reports whether w joined the backlog of a stall that was longer than
-// half of w's time.
-func (s stall) excuses(w *Waiter, now time.Time) bool { return s.lengthFor(w) > now.Sub(w.joined)/2 }
+// excuses reports whether w has lost most of its time to s, or has joined the
+// backlog of a stall that was longer than all its time.
+func (s stall) excuses(w *Waiter, now time.Time) bool {
+	age := now.Sub(w.joined)
+	return s.cost(w) > age/2 || s.cost(w) > 0 && s.to.Sub(s.from) > age
+}
 
 // recordMove records that the lock has a new holder, after standing still since
 // its last move and until the given time.
 func (q *Queue) recordMove(until, now time.Time) {
-	if s, oldest := (stall{q.moved, until}), q.waiters.first; s.lengthFor(oldest) > q.stall.lengthFor(oldest) {
+	if s, oldest := (stall{q.moved, until}), q.waiters.first; s.cost(oldest) > q.stall.cost(oldest) {
 		q.stall = s
 	}
 	q.moved, q.load.stuck = now, false

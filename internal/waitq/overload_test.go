@@ -105,6 +105,8 @@ func TestCancellationsDoNotShortenADeadline(t *testing.T) {
 func TestBacklogOfASlowHolderIsNoOverload(t *testing.T) {
 	q := queueWithStrikes(0)
 	var backlog []*Waiter
+	q.add("patient")
+	q.now = q.now.Add(time.Second)
 	for range 20 {
 		backlog = append(backlog, q.addUntil(time.Second))
 		q.now = q.now.Add(50 * time.Millisecond)

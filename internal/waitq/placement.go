@@ -84,10 +84,3 @@ func (in *Inbox) Polls(since time.Time) {
 		in.warn(noPushes)
 	}
 }
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
