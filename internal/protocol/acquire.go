@@ -68,9 +68,13 @@ type AcquireReply struct {
 // leftRevoked replaces the remaining lease in the reply to a revoked token.
 const leftRevoked = -3
 
-// staggers maps the CHECK codes of lua/lib/reply.lua to [AcquireReply.Stagger].
-// The short one exceeds the jitter of the first waiter's timer.
-var staggers = map[int64]time.Duration{1: 0, 2: 15 * time.Millisecond, 3: 24 * time.Hour}
+const (
+	// checkSlot is the time between the slots in which waiters check for an
+	// expiry. It exceeds the jitter of their timers.
+	checkSlot = 15 * time.Millisecond
+	// lastSlot keeps a malformed reply from overflowing a duration.
+	lastSlot = 1 << 20
+)
 
 // ParseAcquire parses the reply of acquire.lua.
 func ParseAcquire(reply string) (AcquireReply, error) {
@@ -98,7 +102,9 @@ func parseRefusal(reply string) (AcquireReply, error) {
 		return AcquireReply{Server: n[1], Revoked: true}, nil
 	}
 	r := AcquireReply{Left: duration(n[0]), Server: n[1], HolderKnown: true, Fence: n[3], Value: value}
-	r.Stagger, r.Queued = staggers[n[2]]
+	if slot := n[2]; slot > 0 {
+		r.Queued, r.Stagger = true, time.Duration(min(slot, lastSlot)-1)*checkSlot
+	}
 	return r, nil
 }
 

@@ -1,7 +1,7 @@
 -- No message announces that a lease has expired, and an heir (heir.lua) may have
--- died or frozen. So a few waiters check after it, and the rest keep to their
--- regular checks. Frozen waiters collect at the front of a queue, while the latest
--- to arrive were running most recently, so there are lookouts at both ends.
+-- died or frozen. So a few waiters check right after it. Frozen waiters collect at
+-- the front of a queue, while the latest to arrive were running most recently, so
+-- there are lookouts at both ends.
 
 -- include: reply
 -- include: queue
@@ -19,9 +19,15 @@ local function lookouts()
   return texts, duties
 end
 
+-- The lookouts may all give up before the lease ends, so the other waiters check
+-- too. Each draws one of as many slots as there are waiters, by its random token.
+-- The rate of checks is then the same for any number of them.
 local function duty_of(text)
   local _, duties = lookouts()
-  return duties[text] or CHECK_NEVER
+  if duties[text] then return duties[text] end
+  local waiters = redis.pcall('ZCARD', KEYS[3])
+  if failed(waiters) then return CHECK_ON_TIME end
+  return CHECK_LATER + tonumber(string.sub(text, 1, 6), 16) % waiters
 end
 
 -- Tells the first waiter and the lookouts, but for the ticket in except, that the

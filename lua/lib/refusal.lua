@@ -26,7 +26,7 @@ local function describe_exclusive(value, fence)
 end
 
 -- Returns the reply to a refused acquisition, given a description of the lock. check
--- is one of the CHECK codes if the caller is queued.
+-- is the caller's slot (see reply.lua) if it is queued.
 local function refusal(check, left, holder)
   return REFUSED .. ' ' .. left .. ' ' .. now() .. ' ' .. (check or '0') .. ' ' .. holder
 end

@@ -128,6 +128,15 @@ var (
 	expiry = cost{20, 500}
 )
 
+// deathLimit returns the most that a holder's death may cost within a second or
+// so. On one server, some waiter checks every 15 ms on average, and none twice.
+func (c *crowd) deathLimit() cost {
+	if c.quorum {
+		return expiry
+	}
+	return few.plus(min(c.size, 110), check)
+}
+
 // measure fails the test if f and all that it causes cost more than limit.
 func (c *crowd) measure(what string, limit cost, f func()) {
 	c.Helper()
@@ -196,7 +205,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 
 		require.NoError(c, holder.Extend(c.Context(), time.Until(death)))
 		c.measure("a poll interval", cost{}.plus(c.size, check), func() { time.Sleep(time.Until(death) - time.Millisecond) })
-		c.measure("the holder's death", expiry, func() {
+		c.measure("the holder's death", c.deathLimit(), func() {
 			time.Sleep(100 * time.Millisecond)
 			c.served(1)
 			time.Sleep(time.Second)
@@ -211,7 +220,7 @@ func TestCostOfDeathBeforeFirstRenewal(t *testing.T) {
 		time.Sleep(time.Millisecond) // the crowd comes after the grant
 		c.gather()
 		c.backOff()
-		c.measure("the holder's death", expiry, func() {
+		c.measure("the holder's death", c.deathLimit(), func() {
 			time.Sleep(time.Second + 10*time.Millisecond)
 			c.served(1)
 			time.Sleep(400 * time.Millisecond)

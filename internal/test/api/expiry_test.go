@@ -81,20 +81,24 @@ func TestScatteredFrozenWaitersCostOneLease(t *testing.T) {
 	})
 }
 
-// Every waiter that watches the lease is frozen.
-func TestWaiterAmongFrozenLookoutsLosesAtMostItsTTL(t *testing.T) {
-	const lease, ttl = 11 * time.Second, 2 * time.Second
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.subscribeFrozenInbox()
-		r.acquire("a", lease)
-		end := time.Now().Add(lease)
-		r.queueSilent(20, "frozen")
-		w := r.queueLive(ttl)
-		r.queueSilent(20, "frozen")
-		got := <-w
-		require.NoError(t, got.err)
-		require.WithinRange(t, got.at, end, end.Add(ttl+125*time.Millisecond))
-	})
+// Every lookout has frozen or has left since the waiter's last check.
+func TestWaiterBetweenAbsentLookoutsNoticesExpiry(t *testing.T) {
+	const lease, others, slot = 11 * time.Second, 40, 15 * time.Millisecond
+	for _, inbox := range []string{"frozen", "dead"} {
+		t.Run(inbox, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				r.subscribeFrozenInbox()
+				r.acquire("a", lease)
+				end := time.Now().Add(lease)
+				r.queueSilent(others/2, inbox)
+				w := r.queueLive(time.Minute)
+				r.queueSilent(others/2, inbox)
+				got := <-w
+				require.NoError(t, got.err)
+				require.WithinRange(t, got.at, end, end.Add((others+1)*slot+125*time.Millisecond))
+			})
+		})
+	}
 }
 
 // A caller that finds the lock free ahead of the heir asks only a few waiters.
