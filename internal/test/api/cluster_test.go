@@ -23,7 +23,7 @@ func (r *fakeRedis) cluster() *redis.ClusterClient {
 	const addr = "127.0.0.1:6379"
 	c := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: []string{addr}, Dialer: r.Net.Dial, WriteBufferSize: fakeredis.WriteBufferSize, DisableIdentity: true,
-		MaintNotificationsConfig: fakeredis.ClientOptions(nil).MaintNotificationsConfig,
+		PoolSize: fakeredis.PoolSize, MaintNotificationsConfig: fakeredis.ClientOptions(nil).MaintNotificationsConfig,
 		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{{Start: 0, End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
 		},
@@ -98,6 +98,7 @@ func newTwoPrimaries(t *testing.T) *twoPrimaries {
 		}
 		return []redis.ClusterSlot{{Start: 0, End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
 	}
+	o.PoolSize = fakeredis.PoolSize
 	p.client = redis.NewClusterClient(o)
 	t.Cleanup(func() { p.client.Close() })
 	return p

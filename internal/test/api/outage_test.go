@@ -73,7 +73,7 @@ func TestSilentNodeCostsNoLocksOnOthers(t *testing.T) {
 		}
 		client := redis.NewClusterClient(&redis.ClusterOptions{
 			Addrs: []string{healthyAddr}, WriteBufferSize: fakeredis.WriteBufferSize, DisableIdentity: true,
-			MaintNotificationsConfig: fakeredis.ClientOptions(nil).MaintNotificationsConfig,
+			PoolSize: fakeredis.PoolSize, MaintNotificationsConfig: fakeredis.ClientOptions(nil).MaintNotificationsConfig,
 			Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 				return nodeAt(addr).Net.Dial(ctx, network, addr)
 			},

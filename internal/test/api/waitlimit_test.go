@@ -222,6 +222,7 @@ func TestWaitLimitDuringStall(t *testing.T) {
 }
 
 func TestWaitLimitReportsExhaustedPool(t *testing.T) {
+	fakeredis.AllowPoolWaits(t)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client := r.Connect(func(o *redis.Options) { o.PoolSize = 1 })
 		go client.BLPop(t.Context(), time.Minute, "nothing")

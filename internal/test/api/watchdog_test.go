@@ -746,7 +746,7 @@ func TestRenewalsAreSpread(t *testing.T) {
 
 // Without batching, ten connections would manage half of the renewals needed.
 func TestThousandLocksRenewOverTenConnections(t *testing.T) {
-	t.Parallel()
+	fakeredis.AllowPoolWaits(t)
 	const n, ttl, held = 1000, 3 * time.Second, 4 * time.Second
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.UseGoScripts()

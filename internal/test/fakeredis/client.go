@@ -3,6 +3,7 @@ package fakeredis
 import (
 	"context"
 	"net"
+	"runtime"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -14,13 +15,27 @@ import (
 // Dialer is the type of redis.Options.Dialer.
 type Dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
 
+// PoolSize is large enough that no request waits for a connection. go-redis
+// keeps the timers of such waits in a global pool, and the runtime aborts when
+// one bubble uses the timer of another.
+const PoolSize = 1000
+
+// AllowPoolWaits must be called by a test whose requests may wait for a
+// connection. That test must not be parallel.
+func AllowPoolWaits(t *testing.T) {
+	t.Cleanup(func() { // two collections empty every sync.Pool
+		runtime.GC()
+		runtime.GC()
+	})
+}
+
 // ClientOptions returns client options that are safe in a synctest bubble.
 func ClientOptions(dial Dialer) *redis.Options {
 	return &redis.Options{
 		Addr:                     "127.0.0.1:6379", // a host name would need a lookup outside the bubble
 		Dialer:                   dial,
 		DisableIdentity:          true,
-		PoolSize:                 1000, // waiting for the pool would share timers between bubbles
+		PoolSize:                 PoolSize,
 		ReadBufferSize:           4 << 10,
 		WriteBufferSize:          WriteBufferSize,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
@@ -49,7 +64,8 @@ func NeverDial(t *testing.T) Dialer {
 // OfflineCluster returns a cluster client that connects only through dial.
 func OfflineCluster(t *testing.T, dial Dialer) *redis.ClusterClient {
 	c := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: []string{"127.0.0.1:7000"}, Dialer: dial, MaintNotificationsConfig: ClientOptions(nil).MaintNotificationsConfig,
+		Addrs: []string{"127.0.0.1:7000"}, Dialer: dial, PoolSize: PoolSize,
+		MaintNotificationsConfig: ClientOptions(nil).MaintNotificationsConfig,
 	})
 	t.Cleanup(func() { c.Close() })
 	return c
