@@ -9,7 +9,7 @@ fmt: ## format all Go files
 	gofmt -s -w .
 
 lint: ## run gofmt, shellcheck, go vet, staticcheck and errorlint
-	bash .ci/run format build lint
+	bash .ci/run format build lint errorlint
 
 test: ## test the library; server tests are skipped without redis-server
 	go test ./...

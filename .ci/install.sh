@@ -48,5 +48,5 @@ step_download() {
 	go version
 	in_modules "$(modules)" retry go list -deps -test -f '{{""}}' ./...
 	for_each "$SERVERS $KVROCKS" server_dir
-	for_each "$STATICCHECK $ERRORLINT $APIDIFF" tool
+	for_each "$STATICCHECK $APIDIFF" tool
 }

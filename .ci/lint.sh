@@ -25,8 +25,11 @@ step_build() {
 	in_modules "$(modules)" go vet ./...
 }
 
-# step_lint runs errorlint through go vet, which caches its results.
 step_lint() {
 	in_modules "$(modules)" "$(tool "$STATICCHECK")" ./...
+}
+
+# step_errorlint runs the linter through go vet, which caches its results.
+step_errorlint() {
 	in_modules "$(modules)" go vet -vettool="$(tool "$ERRORLINT")" ./...
 }

@@ -58,11 +58,11 @@ step_model() {
 
 step_integration() {
 	use_race_detector
-	use_newest_go_redis
 	REDISLOCK_LONG_TESTS=1 go test ./internal/test/integration
 }
 
 step_servers() {
+	use_newest_go_redis
 	for_each "$SERVERS" integration_on
 }
 
@@ -116,6 +116,7 @@ step_newest() {
 }
 
 step_failover() {
+	use_newest_go_redis
 	REDISLOCK_LONG_TESTS=1 for_each "$SERVERS $EXTRA_SERVERS" integration_on
 }
 
