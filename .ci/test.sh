@@ -18,10 +18,11 @@ unit_packages() {
 	go list ./... | grep -vxE "$LIBRARY(/internal/test/(api|compat|integration))?"
 }
 
-# use_race_detector exempts the fake server, whose Lua would double the time.
+# use_race_detector instruments every package. Exempting the fake server would
+# be faster, but the linker may then pick its uninstrumented copy of a generic
+# type such as atomic.Pointer, which causes false reports anywhere.
 use_race_detector() {
-	GOFLAGS+=' -race -gcflags=github.com/yuin/gopher-lua/...=-race=false'
-	GOFLAGS+=' -gcflags=github.com/alicebob/miniredis/...=-race=false'
+	GOFLAGS+=' -race'
 }
 
 # use_newest_go_redis switches to an upgraded copy of go.mod.
