@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // fakeRedis adds the helpers that need package redislock to the fake server.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 	"github.com/redislock/redislock/leader"
 )
 

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/redislock/redislock"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 	"github.com/redislock/redislock/redislocktest"
 )
 

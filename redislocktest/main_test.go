@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // TestMain fails the package if a goroutine outlives the tests.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 const (

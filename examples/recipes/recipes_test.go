@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 	"github.com/redislock/redislock/redislocktest"
 )
 

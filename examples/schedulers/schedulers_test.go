@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 	"github.com/redislock/redislock/leader"
 	"github.com/redislock/redislock/redislocktest"
 	"github.com/redislock/redislock/schedule"

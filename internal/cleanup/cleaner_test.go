@@ -12,6 +12,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 	"github.com/redislock/redislock/internal/transport"
 )
 

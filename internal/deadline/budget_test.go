@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // after returns a channel that is closed after d.

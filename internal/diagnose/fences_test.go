@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 type countingLog struct {

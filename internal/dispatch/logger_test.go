@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 func TestLoggerPreservesOrderAndTime(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/redislock/redislock/internal/memnet"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -77,6 +78,25 @@ func TestRootImports(t *testing.T) {
 	require.Positive(t, checked, "no import matches %s", module)
 }
 
+func TestBubblesRunOnOneThreadUnderRace(t *testing.T) {
+	const root, onethread = "../..", module + "/internal/test/onethread"
+	imports := map[string][]string{} // of the tests in each directory
+	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(file, "_test.go") {
+			dir := path.Dir(file)
+			imports[dir] = append(imports[dir], fileImports(t, filepath.Join(root, file))...)
+		}
+		return err
+	}))
+	require.Contains(t, imports["."], "testing/synctest")
+	delete(imports, "internal/test/onethread")
+	for dir, paths := range imports {
+		if slices.Contains(paths, "testing/synctest") {
+			assert.True(t, slices.Contains(paths, onethread), "the tests in %s must import %s", dir, onethread)
+		}
+	}
+}
+
 func isSource(file string) bool {
 	return strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go")
 }
@@ -85,12 +105,20 @@ func isSource(file string) bool {
 // packages are named relative to internal/.
 func moduleImports(t *testing.T, file string) (imports []string) {
 	t.Helper()
+	for _, p := range fileImports(t, file) {
+		if strings.HasPrefix(p, module) {
+			imports = append(imports, strings.TrimPrefix(p, module+"/internal/"))
+		}
+	}
+	return imports
+}
+
+func fileImports(t *testing.T, file string) (imports []string) {
+	t.Helper()
 	f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ImportsOnly)
 	require.NoError(t, err)
 	for _, spec := range f.Imports {
-		if p := strings.Trim(spec.Path.Value, `"`); strings.HasPrefix(p, module) {
-			imports = append(imports, strings.TrimPrefix(p, module+"/internal/"))
-		}
+		imports = append(imports, strings.Trim(spec.Path.Value, `"`))
 	}
 	return imports
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 func TestEachRunsOneWindowAtATime(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // TestMain runs the checks from the repository root, to which their paths are

@@ -6,6 +6,8 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 	"go.uber.org/goleak"
+
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // TestMain fails the package if a goroutine outlives the tests.
