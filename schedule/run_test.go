@@ -170,6 +170,18 @@ func TestHungRunLeavesNoBacklog(t *testing.T) {
 	}
 }
 
+func TestStaleTickIsNotTakenOver(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.first = func(context.Context, time.Time, *redislock.Lock) error {
+			time.Sleep(2*period + period/2)
+			return errJob
+		}
+		f.start(0)
+		f.start(0)
+		require.Equal(t, []string{"1m0s@1m0s", "3m0s@3m30s", "4m0s@4m0s"}, f.runsAt(4*period))
+	})
+}
+
 func TestWithWaitForgoesTakeover(t *testing.T) {
 	for wait, runs := range map[time.Duration]int{0: 1, time.Second: 1, time.Hour: 2} {
 		inFleet(t, func(t *testing.T, f *fleet) {
