@@ -83,6 +83,33 @@ func TestFleetServesWaitersInOrder(t *testing.T) {
 	})
 }
 
+// A renewal takes half a microsecond off the first ticket's score; see
+// lua/lib/heir.lua. The scripts of the releases know only whole scores.
+func TestFleetServesTicketMarkedByRenewal(t *testing.T) {
+	for _, old := range []version{secondRelease, lastRelease} {
+		t.Run(string(old), func(t *testing.T) {
+			server := redisserver.Start(t)
+			holder := startWorker(t, current, server)
+			first, second := startWorker(t, old, server), startWorker(t, old, server)
+			fence := holder.acquire("")
+			firstGranted := first.enqueue("Acquire", "first")
+
+			require.NoError(t, holder.call("Extend", fence, nil))
+			const fraction = `return tostring(redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')[2] % 1)`
+			require.Equal(t, "0.5", server.Do(t, "EVAL", fraction, 1, "{lock:"+lockName+"}:queue"))
+
+			secondGranted := second.enqueue("Acquire", "second")
+			require.Equal(t, []string{"first", "second"}, second.inspect().Queue)
+			require.NoError(t, second.call("Break", nil, nil))
+			require.Equal(t, "first", second.inspect().Metadata)
+			next := firstGranted()
+			require.Greater(t, next, fence)
+			first.release(next)
+			require.Greater(t, secondGranted(), next)
+		})
+	}
+}
+
 func TestFleetHandsOffByPush(t *testing.T) {
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)

@@ -83,6 +83,15 @@ func (w *Worker) TryAcquire(metadata string, fence *int64) (err error) {
 	return err
 }
 
+// Extend renews the lease of an acquisition.
+func (w *Worker) Extend(fence int64, _ *struct{}) error {
+	lock, ok := w.held.Load(fence)
+	if !ok {
+		return fmt.Errorf("no lock with fencing token %d", fence)
+	}
+	return lock.(*redislock.Lock).Extend(context.Background(), ttl)
+}
+
 // Release releases an acquisition.
 func (w *Worker) Release(fence int64, _ *struct{}) error {
 	lock, ok := w.held.LoadAndDelete(fence)
