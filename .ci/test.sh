@@ -15,7 +15,7 @@ export REDISLOCK_REQUIRE_REDIS=1 REDISLOCK_REQUIRE_POSTGRES=1
 
 # unit_packages lists the packages that have no step of their own.
 unit_packages() {
-	go list ./... | grep -vxE "$LIBRARY(/internal/test/(api|compat|integration))?"
+	go list ./... | grep -vxE "$LIBRARY/internal/test/(api|compat|integration)"
 }
 
 # use_race_detector instruments every package. Exempting the fake server would
@@ -42,9 +42,15 @@ integration_on() {
 
 # step_test hides redis-server, because the README's command must not need it.
 step_test() {
-	use_race_detector
 	export REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS=
 	go test . ./internal/test/api
+}
+
+# step_race yields the processor to the other steps. Its tests run in virtual
+# time, so delays do not affect them.
+step_race() {
+	use_race_detector
+	nice go test ./internal/test/api
 }
 
 step_unit() {
@@ -105,7 +111,7 @@ fuzz_target() {
 step_oldest() {
 	export GOTOOLCHAIN=$OLDEST_GO REDISLOCK_LONG_TESTS=1
 	retry go version
-	unit_packages | xargs go test . ./internal/test/api
+	unit_packages | xargs go test ./internal/test/api
 }
 
 step_newest() {
@@ -113,7 +119,7 @@ step_newest() {
 	retry go version
 	use_race_detector
 	use_newest_go_redis
-	unit_packages | xargs go test . ./internal/test/api ./internal/test/integration
+	unit_packages | xargs go test ./internal/test/api ./internal/test/integration
 }
 
 step_failover() {
