@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -63,14 +65,34 @@ func TestPollingProcessesDoNotStarveEachOther(t *testing.T) {
 	})
 }
 
+// Goroutines get equal shares, and a turn costs one request if the releasing
+// process has another waiter.
 func TestProcessesTakeTurns(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		counts := takeTurnsFor(t, 2*time.Second, 2, r.lockerOn(r.Connect()), r.lockerOn(r.Connect()), r.lockerOn(r.Connect()))
-		for _, n := range counts {
-			require.InDelta(t, counts[0], n, float64(counts[0])/50, counts)
-		}
-		require.Greater(t, counts[0], 120, "handoffs should be immediate: %v", counts)
-	})
+	for _, c := range []struct {
+		processes, goroutines int
+		cluster               bool
+		requests              float64
+	}{{1, 8, false, 1.1}, {2, 1, false, 2.2}, {3, 2, false, 1.1}, {3, 2, true, 1.1}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				var lockers []*redislock.Locker // one entry for each goroutine
+				for range c.processes {
+					lk := r.lockerOn(r.Connect())
+					if c.cluster {
+						lk = r.lockerOn(r.cluster())
+					}
+					lockers = append(lockers, slices.Repeat([]*redislock.Locker{lk}, c.goroutines)...)
+				}
+				counts, turns := takeTurnsFor(t, time.Second, 1, lockers...), 0
+				for _, n := range counts {
+					turns += n
+				}
+				require.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, counts)
+				require.Greater(t, turns, 195, "handoffs should be immediate")
+				require.Less(t, float64(r.Requests(opAcquire)+r.Requests(opRelease))/float64(turns), c.requests)
+			})
+		})
+	}
 }
 
 func TestLocalAcquireIsFIFO(t *testing.T) {
@@ -92,6 +114,7 @@ func TestLocalAcquireIsFIFO(t *testing.T) {
 			holder, fence = got.lock, got.lock.Fence()
 		}
 		require.NoError(t, holder.Release(t.Context()))
+		require.LessOrEqual(t, r.Requests(opAcquire), 4, "only the first waiter should poll")
 	})
 }
 

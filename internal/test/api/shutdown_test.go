@@ -8,10 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // shutdownLoops are the loop bodies of workers that run until ctx ends.
@@ -81,6 +83,52 @@ func TestShutdownLeavesNothingBehind(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Four replicas offer five times what the lock can serve, and are replaced one
+// by one. The TTL is so long that an orphaned lock would never expire.
+func TestRollingRestartLeavesNoGap(t *testing.T) {
+	const replicas, rtt, section = 4, 2 * time.Millisecond, 20 * time.Millisecond
+	const step = 310 * time.Millisecond // from one restart to the next
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.SetRTT(rtt)
+		var mu sync.Mutex
+		left, completed, aborted := time.Now(), 0, 0
+		work := func(ctx context.Context, _ *redislock.Lock) error {
+			mu.Lock()
+			assert.Less(t, time.Since(left), 3*section, "the lock stalled")
+			mu.Unlock()
+			done := transport.Sleep(ctx, section)
+			mu.Lock()
+			defer mu.Unlock()
+			if left = time.Now(); done {
+				completed++
+			} else {
+				aborted++
+			}
+			return nil
+		}
+		fakeredis.Concurrently(2*replicas, func(i int) {
+			time.Sleep(time.Duration(i) * step)
+			ctx, stop := contexts["cancel"](t.Context(), replicas*step)
+			defer stop()
+			client := r.Connect()
+			defer client.Close()
+			lk := r.lockerOn(client)
+			var calls sync.WaitGroup
+			for transport.Sleep(ctx, section*replicas/5) {
+				calls.Go(func() {
+					ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+					defer cancel()
+					_ = lk.WithLock(ctx, "a", time.Hour, work)
+				})
+			}
+			calls.Wait()
+			assert.NoError(t, lk.Drain(t.Context()))
+		})
+		require.Less(t, time.Since(left), 3*section, "the lock stalled for good")
+		require.Greater(t, completed, 4*aborted, "grants went to calls that had no time left")
+	})
 }
 
 func TestTicketIsWithdrawnBeforeCallReturns(t *testing.T) {
