@@ -90,6 +90,34 @@ func TestMassCancellationLeavesNoTickets(t *testing.T) {
 	})
 }
 
+// Redis is healthy, but most calls have yet to get a connection or a reply.
+func TestMassCancellationLeavesNoLocks(t *testing.T) {
+	for name, options := range clients {
+		t.Run(name, func(t *testing.T) {
+			fakeredis.AllowPoolWaits(t)
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				r.UseGoScripts()
+				r.AddLatency()
+				lk := r.lockerOn(r.Connect(options, func(o *redis.Options) { o.PoolSize = 2 }))
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				fakeredis.Concurrently(300, func(i int) {
+					time.Sleep(time.Duration(i) * fakeredis.RTT / 100)
+					lock, err := lk.TryAcquire(ctx, fmt.Sprint(i), time.Hour)
+					cancel() // as soon as any call returns
+					if err == nil {
+						require.NoError(t, lock.Release(t.Context()))
+					} else {
+						require.ErrorIs(t, err, context.Canceled)
+					}
+				})
+				time.Sleep(cleanupWindow)
+				require.Empty(t, r.LockKeys())
+			})
+		})
+	}
+}
+
 // Redis stalls for ten seconds while calls keep failing.
 func TestCleanupIsBoundedDuringStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {

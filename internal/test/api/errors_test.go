@@ -328,6 +328,9 @@ func TestLostAcquireReplyLeavesNoOrphan(t *testing.T) {
 							}
 							require.Equal(t, times == transport.MaxAttempts, err != nil, "should fail only when every attempt does")
 							fakeredis.RequireNoGoroutines(t)
+							if err == nil {
+								require.Empty(t, r.Logged(""))
+							}
 						})
 					})
 				}
@@ -380,6 +383,19 @@ func TestRetriedAcquireSparesNewHolder(t *testing.T) {
 		require.Equal(t, time.Hour, r.TTL("lock:a"))
 		fakeredis.RequireNoGoroutines(t)
 		require.Equal(t, "other", r.Value("lock:a"))
+
+		// A call that waits gets a new grant, not that of its lost attempt.
+		r.Del("lock:a")
+		arrive := r.Net.DelayReply(opAcquire)
+		defer arrive()
+		waiter := waitFor(t.Context(), r.locker(), "a", time.Minute)
+		synctest.Wait()
+		r.Del("lock:a")
+		other := r.acquire("a", time.Minute)
+		got := <-waiter
+		require.NoError(t, got.err)
+		require.True(t, isDone(other))
+		require.Greater(t, got.lock.Fence(), other.Fence())
 	})
 }
 
@@ -613,6 +629,7 @@ func TestAbandonedAcquisitionLeavesNoKey(t *testing.T) {
 					gone  time.Duration // time allowed for cleanup after the fault ends
 				}{
 					"reply lost":                  {func(r *fakeRedis) func() { r.Net.Fail(opAcquire, memnet.LoseReply, 1); return func() {} }, 0, 250 * time.Millisecond},
+					"slow network":                {func(r *fakeRedis) func() { r.SetRTT(300 * time.Millisecond); return func() {} }, 0, time.Second},
 					"silent":                      {func(r *fakeRedis) func() { r.Net.Stall(); return r.Net.Unstall }, 3 * time.Second, 250 * time.Millisecond},
 					"late":                        {func(r *fakeRedis) func() { return r.Net.Delay(opAcquire) }, 3 * time.Second, 250 * time.Millisecond},
 					"later than the read timeout": {func(r *fakeRedis) func() { return r.Net.Delay(opAcquire) }, 5*time.Second + 50*time.Millisecond, 10 * time.Second},

@@ -26,6 +26,12 @@ func TestUncontendedLockCostsTwoRequests(t *testing.T) {
 		require.NoError(t, lock.Release(t.Context()))
 		time.Sleep(time.Minute)
 		require.Equal(t, []int{1, 1}, trips.Sizes())
+
+		r.TakeOver("lock:a")
+		_, err = lk.TryAcquire(t.Context(), "a", time.Minute)
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		synctest.Wait()
+		require.Zero(t, r.subscribers(), "a refusal needs no subscription either")
 	})
 }
 
@@ -47,6 +53,30 @@ func TestReleaseRacingEnqueueIsNotMissed(t *testing.T) {
 			require.NoError(t, got.lock.Release(t.Context()))
 			time.Sleep(time.Second)
 			r.RequireFree("a")
+		})
+	}
+}
+
+// Redis has queued the ticket, but the waiter does not know.
+func TestReleaseReachesUnconfirmedTicket(t *testing.T) {
+	for _, kind := range []memnet.Kind{memnet.LoseReply, memnet.CutReply} {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			holder := r.acquire("a", time.Hour)
+			r.OnCommand(func(cmd string, _ ...string) string {
+				if cmd == "SUBSCRIBE" { // the next attempt has the ticket
+					r.Net.Fail(opAcquire, kind, 1)
+				}
+				return ""
+			})
+			waiter := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
+			synctest.Wait()
+			require.Equal(t, 1, r.QueueLen("a"))
+			require.NoError(t, holder.Release(t.Context()))
+			released := time.Now()
+			got := <-waiter
+			require.NoError(t, got.err)
+			require.LessOrEqual(t, got.at.Sub(released), 50*time.Millisecond)
+			require.Equal(t, got.lock.Token(), r.Value("lock:a"))
 		})
 	}
 }
@@ -85,7 +115,7 @@ func TestRetriedReleaseHandsOffOnce(t *testing.T) {
 func TestCancelRacingHandoffServesNextWaiter(t *testing.T) {
 	const rtt = 4 * time.Millisecond
 	for name, process := range map[string]struct{ first, second int }{
-		"one process": {0, 0}, "two processes": {1, 1}, "three processes": {1, 2},
+		"one process": {0, 0}, "next is remote": {0, 1}, "two processes": {1, 1}, "three processes": {1, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			outcomes := make(map[bool]int)

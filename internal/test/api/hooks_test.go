@@ -47,11 +47,13 @@ func (r *fakeRedis) flushScripts() {
 
 func TestKeyRewritingHook(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.AckWait = true
 		client := r.Connect()
 		addPrefixHook(client)
-		one, two := r.lockerOn(client), r.lockerOn(client)
+
 		ctx := t.Context()
-		for round := range 3 {
+		for round, opts := range [][]redislock.Option{nil, nil, {redislock.WithReplicas(1, time.Second)}} {
+			one, two := r.lockerOn(client, opts...), r.lockerOn(client, opts...)
 			name := fmt.Sprint("job", round)
 			r.flushScripts()
 			lock, err := one.TryAcquire(ctx, name, time.Minute)

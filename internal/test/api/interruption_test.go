@@ -47,10 +47,12 @@ func TestQuorumHonorsContextWithoutMajority(t *testing.T) {
 			"Acquire":    func(ctx context.Context) error { _, err := lk.Acquire(ctx, "a", time.Hour); return err },
 			"Inspect":    func(ctx context.Context) error { _, err := lk.Inspect(ctx, "a"); return err },
 		} {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
-			took := fakeredis.Elapsed(func() { require.ErrorIs(t, call(ctx), context.DeadlineExceeded, name) })
-			require.LessOrEqual(t, took, after+50*time.Millisecond, name)
-			cancel()
+			for _, newContext := range contexts {
+				ctx, cancel := newContext(t.Context(), after)
+				took := fakeredis.Elapsed(func() { err := call(ctx); require.ErrorIs(t, err, ctx.Err(), name) })
+				require.LessOrEqual(t, took, after+50*time.Millisecond, name)
+				cancel()
+			}
 		}
 		for _, r := range q.nodes[:2] {
 			r.Net.Unstall()
@@ -108,6 +110,7 @@ func TestClosedClientFailsEveryWaiter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		client, holder := r.Connect(), r.acquire("a", time.Hour)
 		lk := r.lockerOn(client, redislock.WithPollInterval(time.Hour))
+		own := r.acquireWith(lk, "own", time.Hour)
 		waiters := []<-chan acquired{waitFor(t.Context(), lk, "a", time.Hour), waitFor(t.Context(), lk, "a", time.Hour)}
 		time.Sleep(5 * time.Second)
 		require.NoError(t, client.Close())
@@ -121,6 +124,12 @@ func TestClosedClientFailsEveryWaiter(t *testing.T) {
 		require.NoError(t, holder.Release(t.Context()))
 		r.RequireFree("a")
 		require.Empty(t, r.Logged(""))
+
+		for name, call := range calls {
+			if name != "Release" { // would end the handle
+				require.Zero(t, fakeredis.Elapsed(func() { require.ErrorIs(t, call(t.Context(), lk, own), redis.ErrClosed, name) }), name)
+			}
+		}
 	})
 }
 
@@ -156,7 +165,14 @@ func TestEveryLeaseStartsWhenItsRequestIsSent(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		require.LessOrEqual(t, time.Until(resumed.Until()), fakeredis.Validity(ttl)-rtt, "renewal")
+
+		waiter := waitFor(t.Context(), lk, "a", ttl)
+		time.Sleep(5 * time.Second)
+		sent = time.Now()
 		require.NoError(t, resumed.Release(t.Context()))
+		got := <-waiter
+		require.NoError(t, got.err)
+		require.Equal(t, sent.Add(fakeredis.Validity(ttl)), got.lock.Until(), "handoff")
 	})
 }
 

@@ -674,32 +674,34 @@ func TestWithLockReturnsPromptlyDuringStall(t *testing.T) {
 		"fn calls Goexit": {func(context.Context, func()) error { runtime.Goexit(); return nil }, time.Second},
 		"fn returns":      {func(context.Context, func()) error { return errWork }, 5 * time.Second},
 	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				var err error
-				took := fakeredis.Elapsed(func() {
-					var wg sync.WaitGroup
-					wg.Go(func() {
-						defer func() { _ = recover() }()
-						err = r.locker().WithLock(ctx, "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
-							r.Net.Stall()
-							return c.fn(ctx, cancel)
+		for kind, outage := range outages {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					var err error
+					took := fakeredis.Elapsed(func() {
+						var wg sync.WaitGroup
+						wg.Go(func() {
+							defer func() { _ = recover() }()
+							err = r.locker().WithLock(ctx, "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
+								outage.begin(r)
+								return c.fn(ctx, cancel)
+							})
 						})
+						wg.Wait()
 					})
-					wg.Wait()
+					require.LessOrEqual(t, took, c.within)
+					if err != nil {
+						require.ErrorIs(t, err, errWork)
+						require.NotErrorIs(t, err, redislock.ErrNotHeld)
+					}
+					outage.end(r)
+					fakeredis.RequireNoGoroutines(t)
+					require.False(t, r.Exists("lock:a"), "the release should finish in the background")
 				})
-				require.LessOrEqual(t, took, c.within)
-				if err != nil {
-					require.ErrorIs(t, err, errWork)
-					require.NotErrorIs(t, err, redislock.ErrNotHeld)
-				}
-				r.Net.Unstall()
-				fakeredis.RequireNoGoroutines(t)
-				require.False(t, r.Exists("lock:a"), "the release should finish in the background")
 			})
-		})
+		}
 	}
 }
 

@@ -256,6 +256,7 @@ func TestOverlappingSetsAreExclusiveAndLive(t *testing.T) {
 		longest, rivals := r.rivals(rivalry, []string{"a", "b", "c", "d"}, 1, time.Millisecond)
 		shared := r.locker()
 		var slowest atomic.Int64
+		fences := map[string]*atomic.Int64{"a": {}, "b": {}, "c": {}, "d": {}}
 		fakeredis.Concurrently(2*len(sets), func(i int) {
 			lk, names := shared, sets[i/2]
 			if i%2 == 0 {
@@ -267,6 +268,8 @@ func TestOverlappingSetsAreExclusiveAndLive(t *testing.T) {
 					slowest.Store(max(slowest.Load(), int64(time.Since(start))))
 					for _, name := range names {
 						assert.EqualValues(t, 1, inside[name].Add(1), name)
+						fence := locks.Lock(name).Fence()
+						assert.Greater(t, fence, fences[name].Swap(fence), name)
 					}
 					time.Sleep(section)
 					for _, name := range names {

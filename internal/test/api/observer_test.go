@@ -495,6 +495,12 @@ func TestQuorumEvents(t *testing.T) {
 		require.Equal(t, []redislock.EventKind{redislock.EventRefused, redislock.EventAcquired, redislock.EventRenewed, redislock.EventReleased}, w.kinds())
 		require.Equal(t, redislock.ViaPush, w.events[1].Via)
 		require.Greater(t, w.events[1].Questions, 5)
+
+		lock := q.nodes[0].acquireWith(lk, "b", time.Minute)
+		_, err = q.Revoke(t.Context(), "b")
+		require.NoError(t, err)
+		require.ErrorIs(t, lock.Release(t.Context()), redislock.ErrNotHeld)
+		require.Equal(t, []redislock.EventKind{redislock.EventAcquired, redislock.EventRevoked}, w.kinds()[4:])
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -98,6 +99,7 @@ func TestPollRecoversLostPush(t *testing.T) {
 				require.LessOrEqual(t, got.at.Sub(released), c.within)
 				require.Equal(t, granted, got.lock.Token())
 				require.Greater(t, got.lock.Fence(), holder.Fence())
+				require.Greater(t, time.Until(got.lock.Until()), 59*time.Minute)
 			})
 		})
 	}
@@ -117,6 +119,14 @@ func TestSilentSubscriptionIsReplaced(t *testing.T) {
 		require.Positive(t, got.at.Sub(released), "the push should be lost")
 		require.LessOrEqual(t, got.at.Sub(released), 3200*time.Millisecond)
 		require.Equal(t, got.lock.Token(), r.Value("lock:a"))
+
+		// Pushes work again after a stall has ended a subscription.
+		waiter = r.waitBehindTap(&tap, time.Hour)
+		r.Net.Stall()
+		time.Sleep(4 * time.Second)
+		r.Net.Unstall()
+		time.Sleep(time.Second)
+		requireHandoff(t, got.lock, waiter)
 	})
 }
 
@@ -230,6 +240,7 @@ func TestRefusedSubscriptionMakesWaitersPoll(t *testing.T) {
 	for refusal, warnings := range map[string]int{
 		"NOPERM this user has no permissions to access one of the channels used as arguments": 1,
 		"ERR unknown command 'subscribe', with args beginning with: 'lock:inbox:x' ":          1,
+		"connection closed":                                       0,
 		"ERR unsupported by this proxy":                           1,
 		"LOADING Redis is loading":                                0, // transient, so it is retried
 		"OOM command not allowed when used memory > 'maxmemory'.": 0,
@@ -237,6 +248,14 @@ func TestRefusedSubscriptionMakesWaitersPoll(t *testing.T) {
 		t.Run(refusal, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.OnCommand(func(cmd string, _ ...string) string { return map[string]string{"SUBSCRIBE": refusal}[cmd] })
+				if refusal == "connection closed" {
+					r.Net.SetFate(func(request []byte) (fate memnet.Fate) {
+						if bytes.Contains(request, []byte("\r\nsubscribe\r\n")) {
+							fate.Kind = memnet.CutRequest
+						}
+						return fate
+					})
+				}
 				lk := r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour))
 				for range 2 {
 					holder := r.acquire("a", time.Hour)

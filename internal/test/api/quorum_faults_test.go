@@ -84,6 +84,28 @@ func TestQuorumExclusionUnderFaults(t *testing.T) {
 	}
 }
 
+func TestQuorumRevokeNeverMakesTwoHolders(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.addJitter()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		var f exclusionChecker
+		var wg sync.WaitGroup
+		for i, lk := range q.lockers(3) {
+			wg.Go(func() { f.contend(ctx, t, lk, rand.New(rand.NewPCG(1, uint64(i)))) })
+		}
+		revoked := 0
+		for transport.Sleep(ctx, 200*time.Millisecond) {
+			if _, err := q.Revoke(ctx, "a"); err == nil {
+				revoked++
+			}
+		}
+		wg.Wait()
+		require.Greater(t, min(revoked, f.sections), 2)
+		time.Sleep(cleanupWindow)
+	})
+}
+
 type exclusionChecker struct {
 	mu       sync.Mutex
 	holder   *redislock.Lock // valid as far as its process knows

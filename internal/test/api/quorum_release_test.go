@@ -24,6 +24,17 @@ func TestQuorumReleaseCleansUpLateVote(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		require.Equal(t, 1, q.nodes[1].Requests(opAcquire))
 		q.requireFree("a")
+
+		for _, op := range []string{opExtend, opRelease} {
+			arrive := q.nodes[1].Net.Delay(op)
+			lock := q.acquire(op, time.Minute)
+			require.NoError(t, lock.Extend(t.Context(), time.Minute))
+			require.NoError(t, lock.Release(t.Context()))
+			time.Sleep(time.Second)
+			arrive()
+			time.Sleep(2 * time.Second)
+			q.requireFree(op)
+		}
 	})
 }
 
@@ -126,7 +137,10 @@ func TestQuorumSkippedReleaseKeepsLock(t *testing.T) {
 
 func TestQuorumReleaseSurvivesLostReplies(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-		for range 10 {
+		for i := range 10 {
+			for _, r := range q.nodes[:i%4] {
+				r.Net.Fail(opAcquire, memnet.LoseReply, 1)
+			}
 			lock := q.acquire("a", time.Minute)
 			for _, r := range q.nodes {
 				r.Net.Fail(opRelease, memnet.LoseReply, 1)

@@ -51,6 +51,28 @@ func TestQuorumSimultaneousTriesHaveOneWinner(t *testing.T) {
 	}
 }
 
+// The losers of a race for a set keep none of its names.
+func TestQuorumSimultaneousTriesForASet(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.addJitter()
+		lockers := q.lockers(3)
+		for _, n := range []int{2, 2, 10} {
+			won := make(chan *redislock.Locks, len(lockers))
+			fakeredis.Concurrently(len(lockers), func(i int) {
+				if locks, err := lockers[i].AcquireAll(t.Context(), numberedNames(n), time.Minute, redislock.WithWait(0)); err == nil {
+					won <- locks
+				} else {
+					assert.ErrorIs(t, err, redislock.ErrNotAcquired)
+				}
+			})
+			require.Len(t, won, 1)
+			require.NoError(t, (<-won).Release(t.Context()))
+			time.Sleep(time.Second)
+			q.requireOnlyFences()
+		}
+	})
+}
+
 func TestQuorumResumeWithNewTokenHasOneWinner(t *testing.T) {
 	t.Parallel()
 	inDegradedQuorum(t, 4, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {

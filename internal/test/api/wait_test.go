@@ -53,6 +53,7 @@ func TestWaiterAcquiresAfterRelease(t *testing.T) {
 		require.LessOrEqual(t, got.at.Sub(released), transport.MaxBackoff)
 		require.Equal(t, got.lock.Token(), r.Value("lock:a"))
 		require.Greater(t, got.lock.Fence(), holder.Fence())
+		require.Greater(t, time.Until(got.lock.Until()), 55*time.Second, "the lease should start at the grant")
 	})
 }
 
@@ -155,6 +156,12 @@ func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), after)
 			defer cancel()
 			lock, err := lk.Acquire(ctx, "a", time.Minute)
+			requireLockOrError(t, r, lock, err)
+		},
+		"TryAcquire": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
+			ctx, cancel := context.WithTimeout(t.Context(), after)
+			defer cancel()
+			lock, err := lk.TryAcquire(ctx, "a", time.Minute)
 			requireLockOrError(t, r, lock, err)
 		},
 		"released lock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
@@ -381,24 +388,26 @@ func TestWaiterSurvivesOutage(t *testing.T) {
 // The error must report the outage rather than contention.
 func TestDeadlineDuringOutageIsNotErrNotAcquired(t *testing.T) {
 	for name, outage := range outages {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				r.acquire("a", time.Minute)
-				lk := r.locker()
-				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-				defer cancel()
-				waiters := []<-chan acquired{waitFor(ctx, lk, "a", time.Minute), waitFor(ctx, lk, "a", time.Minute)}
-				time.Sleep(time.Minute / 2)
-				outage.begin(r)
-				for _, w := range waiters {
-					got := <-w
-					requireFailure(t, got.err, opAcquire, "lock:a", context.DeadlineExceeded)
-					require.ErrorContains(t, got.err, outage.text)
-				}
-				outage.end(r)
-				fakeredis.RequireNoGoroutines(t)
+		for kind, newContext := range contexts {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					r.acquire("a", time.Minute)
+					lk := r.locker()
+					ctx, cancel := newContext(t.Context(), 2*time.Minute)
+					defer cancel()
+					waiters := []<-chan acquired{waitFor(ctx, lk, "a", time.Minute), waitFor(ctx, lk, "a", time.Minute)}
+					time.Sleep(time.Minute / 2)
+					outage.begin(r)
+					for _, w := range waiters {
+						got := <-w
+						requireFailure(t, got.err, opAcquire, "lock:a", ctx.Err())
+						require.ErrorContains(t, got.err, outage.text)
+					}
+					outage.end(r)
+					fakeredis.RequireNoGoroutines(t)
+				})
 			})
-		})
+		}
 	}
 }
 
@@ -413,6 +422,9 @@ func TestFirstAttemptReportsOutage(t *testing.T) {
 					requireFailure(t, err, opAcquire, "lock:a")
 					fakeredis.RequireNotContextError(t, err)
 					require.ErrorContains(t, err, outages[outage].text)
+					if outage == "loading" {
+						require.Equal(t, transport.MaxAttempts, r.Requests(opAcquire))
+					}
 				})
 			})
 		}
@@ -529,6 +541,17 @@ func TestMutualExclusionUnderNetworkFaults(t *testing.T) {
 		}
 		end := time.Now().Add(30 * time.Second)
 		var wg sync.WaitGroup
+		wg.Go(func() { // a client of another library
+			for time.Now().Before(end) {
+				r.Admin.SetNX(t.Context(), "lock:a", "theirs", 50*time.Millisecond)
+				mu.Lock()
+				for _, h := range holders {
+					assert.False(t, r.Value("lock:a") == "theirs" && h.Err() == nil, "held by both libraries")
+				}
+				mu.Unlock()
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
 		for range 10 {
 			lk := r.lockerOn(r.Connect())
 			wg.Go(func() {

@@ -108,31 +108,33 @@ func TestReleaseRacingRenewalLeavesNothing(t *testing.T) {
 func TestStallReportsLossBeforeKeyExpires(t *testing.T) {
 	for _, ttl := range []time.Duration{300 * time.Millisecond, 3 * time.Second, 30 * time.Second} {
 		for _, retries := range []int{-1, 3} {
-			t.Run(fmt.Sprintf("%s/MaxRetries %d", ttl, retries), func(t *testing.T) {
-				inBubble(t, func(t *testing.T, r *fakeRedis) {
-					lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.MaxRetries = retries }))
-					lock, err := lk.TryAcquire(t.Context(), "a", ttl, redislock.WithWatchdog())
-					require.NoError(t, err)
-					ctx, cancel := lock.Context(t.Context())
-					defer cancel()
-					time.Sleep(10 * ttl)
-					synctest.Wait()
-					require.Equal(t, ttl, r.TTL("lock:a"), "a renewal has just been confirmed")
-					sent := time.Now()
-					r.Net.Stall()
+			for _, outage := range []string{"silent", "refused"} {
+				t.Run(fmt.Sprintf("%s/MaxRetries %d/%s", ttl, retries, outage), func(t *testing.T) {
+					inBubble(t, func(t *testing.T, r *fakeRedis) {
+						lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.MaxRetries = retries }))
+						lock, err := lk.TryAcquire(t.Context(), "a", ttl, redislock.WithWatchdog())
+						require.NoError(t, err)
+						ctx, cancel := lock.Context(t.Context())
+						defer cancel()
+						time.Sleep(10 * ttl)
+						synctest.Wait()
+						require.Equal(t, ttl, r.TTL("lock:a"), "a renewal has just been confirmed")
+						sent := time.Now()
+						outages[outage].begin(r)
 
-					fakeredis.AwaitClosed(t, lock.Done())
-					require.Equal(t, fakeredis.Validity(ttl), time.Since(sent))
-					require.Equal(t, lock.Token(), r.Value("lock:a"), "the key must outlive the handle")
-					requireFailure(t, lock.Err(), opHold, "lock:a", redislock.ErrLost)
-					require.ErrorContains(t, lock.Err(), "renewing it failed", "the error must give the reason")
-					fakeredis.AwaitClosed(t, ctx.Done())
-					require.Same(t, lock.Err(), context.Cause(ctx))
-					require.Len(t, r.Logged("lock lost"), 1)
-					r.Net.Unstall()
-					fakeredis.RequireNoGoroutines(t)
+						fakeredis.AwaitClosed(t, lock.Done())
+						require.Equal(t, fakeredis.Validity(ttl), time.Since(sent))
+						require.Equal(t, lock.Token(), r.Value("lock:a"), "the key must outlive the handle")
+						requireFailure(t, lock.Err(), opHold, "lock:a", redislock.ErrLost)
+						require.ErrorContains(t, lock.Err(), "renewing it failed", "the error must give the reason")
+						fakeredis.AwaitClosed(t, ctx.Done())
+						require.Same(t, lock.Err(), context.Cause(ctx))
+						require.Len(t, r.Logged("lock lost"), 1)
+						outages[outage].end(r)
+						fakeredis.RequireNoGoroutines(t)
+					})
 				})
-			})
+			}
 		}
 	}
 }
@@ -195,8 +197,12 @@ func TestRenewalNeverRecreatesKey(t *testing.T) {
 				time.Sleep(10*time.Second + 1)
 				vanish(r)
 				requireLost(t, lock, ttl/3)
-				require.Equal(t, 1, len(r.Logged("lock lost")))
+
 				requireFailure(t, lock.Extend(t.Context(), ttl), opExtend, "lock:a", redislock.ErrNotHeld)
+				_, err := lock.TTL(t.Context())
+				require.ErrorIs(t, err, redislock.ErrNotHeld)
+				require.ErrorIs(t, lock.Release(t.Context()), redislock.ErrNotHeld)
+				require.Len(t, r.Logged("lock lost"), 1)
 				time.Sleep(time.Minute)
 				require.False(t, r.Exists("lock:a"))
 				fakeredis.RequireNoGoroutines(t)
@@ -325,19 +331,21 @@ func TestWatchdogSurvivesConnectionErrors(t *testing.T) {
 }
 
 func TestLossIncludesRenewalError(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		lock := r.acquire("a", 3*time.Second, redislock.WithWatchdog())
-		r.FailWith(func(op string) string {
-			if op == opExtend {
-				return "NOPERM this user has no permissions"
-			}
-			return ""
+	for _, reply := range []string{"NOPERM no permissions", "READONLY replica", "MISCONF unable to persist"} {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			lock := r.acquire("a", 3*time.Second, redislock.WithWatchdog())
+			r.FailWith(func(op string) string {
+				if op == opExtend {
+					return reply
+				}
+				return ""
+			})
+			requireLost(t, lock, 3*time.Second)
+			require.ErrorContains(t, lock.Err(), reply)
+			require.NoError(t, lock.Release(t.Context()))
+			require.False(t, r.Exists("lock:a"))
 		})
-		requireLost(t, lock, 3*time.Second)
-		require.ErrorContains(t, lock.Err(), "NOPERM")
-		require.NoError(t, lock.Release(t.Context()))
-		require.False(t, r.Exists("lock:a"))
-	})
+	}
 }
 
 func TestMaxHoldEndsStuckHolder(t *testing.T) {

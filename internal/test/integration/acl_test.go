@@ -201,6 +201,11 @@ func TestServerACLMissingPermissionFailsFast(t *testing.T) {
 			assert.Contains(t, err.Error(), "lock:a")
 			assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
 			assert.NotErrorIs(t, err, redislock.ErrNotHeld)
+			if slices.Contains(aclKeys, missing) { // exercise stopped at Inspect
+				_, err := lk.Acquire(t.Context(), "a", time.Hour)
+				assert.ErrorContains(t, err, "NOPERM")
+				assert.Empty(t, r.value(t, "a"))
+			}
 			require.NoError(t, r.direct.FlushAll(t.Context()).Err())
 		})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -141,6 +142,25 @@ func TestServerLargeSet(t *testing.T) {
 			return locks.Extend(ctx, time.Hour)
 		})
 		require.NoError(t, err)
+
+		// Sets that overlap in any order neither deadlock nor share a name.
+		var inside atomic.Int32
+		var calls sync.WaitGroup
+		for _, names := range [][]string{{"a", "b"}, {"c", "b"}, {"c", "a"}, {"b", "a", "c"}} {
+			lk := locker()
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*soon)
+				defer cancel()
+				for range 5 {
+					assert.NoError(t, lk.WithLocks(ctx, names, time.Hour, func(ctx context.Context, locks *redislock.Locks) error {
+						assert.EqualValues(t, 1, inside.Add(1))
+						defer inside.Add(-1)
+						return locks.Extend(ctx, time.Hour)
+					}))
+				}
+			})
+		}
+		calls.Wait()
 		require.True(t, eventually(func() bool { // a quorum node may lag
 			for range lk.List(t.Context(), "") {
 				return false
