@@ -50,7 +50,7 @@ func (q *Queue) beginAttempt(w *Waiter, in *Inbox, now time.Time) Attempt {
 		q.replaceHead(now)
 	}
 	a := Attempt{Unbatched: w.unbatched, Prompt: w.prompt, Admitted: w.admitted, Arrival: w.arrival}
-	w.state, w.urgent, w.prompt, w.admitted = attempting, false, FromReply, false
+	w.state, w.urgent, w.prompt = attempting, false, FromReply
 	w.asked, q.checked = now, now
 	switch inbox := in.LiveID(); {
 	case q.head == w && q.yields(now), q.head != w && !w.registered.none():
@@ -82,7 +82,7 @@ func (w *Waiter) expectGrant(inbox string, now time.Time) {
 // endAttempt records the result of w's attempt and schedules the next one. It
 // returns an error if w should stop waiting.
 func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now time.Time) error {
-	w.asked = time.Time{}
+	w.asked, w.admitted = time.Time{}, w.admitted && err == nil && r.Acquired
 	if err != nil {
 		q.contended = q.contended || r.Opposed
 		return q.attemptFailed(w, err, now)

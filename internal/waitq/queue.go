@@ -24,7 +24,7 @@ type Queue struct {
 
 	inbox   *Inbox    // receives the head's grants; nil if unneeded or unknown
 	place   int64     // score of this process in the Redis queue, or 0
-	placed  time.Time // when the request that took that place was sent
+	placed  time.Time // when this process last took a place or found the queue empty
 	polling time.Time // since when tickets have gone unqueued despite an inbox
 	checked time.Time // when the lock was last asked for or granted
 

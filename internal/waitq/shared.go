@@ -31,15 +31,18 @@ func (q *Queue) shortOfTime(w *Waiter, now time.Time) bool {
 // later. A quorum has no common clock, and admits those that are older than
 // served's place.
 func (q *Queue) admitReaders(served *Waiter, now time.Time) {
-	g, placed := served.last, q.placed
-	if q.place == 0 {
-		placed = g.Anchor
+	g := served.last
+	// A reader that entered without a place found nobody ahead, unless it was
+	// admitted itself. Then it may have passed a writer, and if it could admit
+	// later readers in turn, that writer would starve.
+	if q.place == 0 && !served.admitted {
+		q.placed = g.Anchor
 	}
 	for w := q.waiters.first; w != nil; w = w.next {
 		switch end := q.end(w, now); {
 		case w.isReader() && w.state == parked && q.shortOfTime(w, now): // passed over
 		case w.isReader() && w.state == parked:
-			w.arrival, w.admitted = g.Server-g.Anchor.Sub(w.joined).Microseconds(), !w.joined.After(placed)
+			w.arrival, w.admitted = g.Server-g.Anchor.Sub(w.joined).Microseconds(), !w.joined.After(q.placed)
 			q.retryNow(w, now)
 		case w.isReader(): // the last admission is still under way
 			return

@@ -40,7 +40,7 @@ type Waiter struct {
 	asked     time.Time // when the attempt in flight began; zero if there is none
 	urgent    bool      // it may have missed a grant since its last attempt began
 	prompt    Source    // the handoff or push that made the next attempt due, if any
-	admitted  bool      // see protocol.Registration; for the next attempt only
+	admitted  bool      // see protocol.Registration; cleared unless the next attempt succeeds
 	unbatched bool      // the next attempt gets a round trip of its own
 	tries     uint8     // failed attempts before the queue's first reply
 	backoff   transport.Backoff

@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -113,6 +115,58 @@ func TestSharedTryDoesNotPassAPollingLocalWriter(t *testing.T) {
 		require.ErrorIs(t, err, redislock.ErrNotAcquired)
 		require.NoError(t, reader.Release(t.Context()))
 		servedNow(t, writer)
+	})
+}
+
+// One process always has readers waiting, and they enter in groups. Those that
+// called after the writer had queued must not slip in with a group.
+func TestBusyReadersDoNotPassQueuedWriter(t *testing.T) {
+	const readers, rtt = 12, 2 * time.Millisecond
+	const queueing = 5 * rtt // from the writer's call until Redis has its ticket
+	onEachBackend(t, "jitter", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		for _, r := range nodes {
+			r.Net.SetLatency(func() time.Duration { return rand.N(rtt) })
+		}
+		// The first calls wait for this lease, and subscribe meanwhile.
+		_, err := newLocker().TryAcquire(t.Context(), "a", 50*rtt)
+		require.NoError(t, err)
+		ctx, stop := context.WithTimeout(t.Context(), 2*time.Second)
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer stop()
+		var writerCalled atomic.Pointer[time.Time] // nil unless it is waiting
+		var reads, passed atomic.Int32
+		lk := newLocker()
+		for range readers {
+			reading.Go(func() {
+				for ctx.Err() == nil {
+					called := time.Now()
+					_ = lk.WithLock(ctx, "a", time.Minute, func(context.Context, *redislock.Lock) error {
+						reads.Add(1)
+						if at := writerCalled.Load(); at != nil && called.Sub(*at) > queueing {
+							passed.Add(1)
+						}
+						time.Sleep(rand.N(4 * rtt))
+						return nil
+					}, asReader)
+				}
+			})
+		}
+
+		writer := newLocker()
+		const writes = 8
+		for i := range writes {
+			if now := time.Now(); i > 0 {
+				writerCalled.Store(&now)
+			}
+			require.NoError(t, writer.WithLock(ctx, "a", time.Minute, func(context.Context, *redislock.Lock) error {
+				writerCalled.Store(nil)
+				time.Sleep(rtt)
+				return nil
+			}))
+		}
+		require.Zero(t, passed.Load())
+		require.Greater(t, reads.Load(), int32(readers*writes/4), "the readers starved")
 	})
 }
 
