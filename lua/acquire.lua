@@ -44,15 +44,15 @@ local function wait()
   return register(ticket, place, stale, lifetime)
 end
 
+local current -- the lock's value, unless this request has set it
 local record = redis.pcall('GET', KEYS[2])
 local last_minted = not failed(record) and fence_in(record)
 
 -- Returns when a caller that is queued should check for an expiry.
 local function duty()
-  return heir_state(last_minted) and duty_of(ticket) or CHECK_ON_TIME
+  return heir_state(last_minted) and duty_of(ticket, current and string.find(current, '^kept:')) or CHECK_ON_TIME
 end
 
-local current
 if not taken then
   current = redis.pcall('GET', KEYS[1])
   if failed(record) then return refused('GET', record) end

@@ -22,9 +22,13 @@ end
 -- The lookouts may all give up before the lease ends, so the other waiters check
 -- too. Each draws one of as many slots as there are waiters, by its random token.
 -- The rate of checks is then the same for any number of them.
-local function duty_of(text)
+--
+-- Minimum holds can follow each other without a gap. Each such check would find the
+-- next hold and schedule another check, so only the lookouts watch a kept name.
+local function duty_of(text, kept)
   local _, duties = lookouts()
   if duties[text] then return duties[text] end
+  if kept then return CHECK_LAST end
   local waiters = redis.pcall('ZCARD', KEYS[3])
   if failed(waiters) then return CHECK_ON_TIME end
   return CHECK_LATER + tonumber(string.sub(text, 1, 6), 16) % waiters

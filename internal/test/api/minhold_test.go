@@ -16,7 +16,6 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
-	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // requireKept checks that a minimum hold keeps the name "a" taken for left.
@@ -580,8 +579,7 @@ func TestEarlyReleaseKeepsNameForMinHold(t *testing.T) {
 
 func TestMinHoldDoesNotWakeEveryWaiter(t *testing.T) {
 	t.Parallel()
-	const rtt = 4 * time.Millisecond
-	processes := redisserver.Rounds(30, 50)
+	const processes, rtt = 50, 4 * time.Millisecond
 	// The short hold ends before the first waiter can respond to the release.
 	for _, hold := range []time.Duration{6 * time.Millisecond, 100 * time.Millisecond} {
 		t.Run(fmt.Sprint(hold), func(t *testing.T) {
