@@ -31,6 +31,8 @@ func (d *Deployment) Advise(err error, key string) error {
 		return &advisedError{err, "the server is a node of a Redis Cluster, so use redis.NewClusterClient"}
 	case strings.Contains(text, "cluster support disabled"):
 		return &advisedError{err, "the server is not a Redis Cluster, so use redis.NewClient"}
+	case shardsUnknown.MatchString(text):
+		return &advisedError{err, "CLUSTER SLOTS failed too, so check that the user's ACL has +cluster|slots"}
 	}
 	return err
 }
@@ -61,6 +63,10 @@ var (
 	// sharedCommand matches a command that only shared locks use.
 	sharedCommand = regexp.MustCompile(`(?i)(?:run the '|\(command )(?:hset|hget|hdel|zscore|zcount)\b`)
 )
+
+// shardsUnknown matches how Redis 6.2 refuses CLUSTER SHARDS. go-redis 9.24 then
+// tries CLUSTER SLOTS, but reports the first error if both fail.
+var shardsUnknown = regexp.MustCompile(`(?i)unknown subcommand.*'shards'`)
 
 // relatedRules lists the commands that need another rule than their own name.
 // Redis 6.2 reports only the container of a subcommand, and +cluster or +client

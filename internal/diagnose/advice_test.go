@@ -46,6 +46,11 @@ func TestAdviceForEveryWording(t *testing.T) {
 	}
 }
 
+func TestAdviceForHiddenRefusalOfClusterSlots(t *testing.T) {
+	reply := replyError("ERR Unknown subcommand or wrong number of arguments for 'shards'. Try CLUSTER HELP.")
+	assert.ErrorContains(t, advise("app:", "app:a", reply), "+cluster|slots")
+}
+
 func TestOtherErrorsGetNoAdvice(t *testing.T) {
 	for _, err := range []error{
 		nil,
