@@ -17,6 +17,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // Locks and waiters survive slot migration and manual failover in a healthy
@@ -33,6 +34,7 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 			redisserver.Long(t)
 			t.Parallel()
 			c := newClusterRig(t)
+			c.replicaReads = replicaReads
 			c.options = append(c.options, func(o *redis.ClusterOptions) { o.RouteRandomly = replicaReads })
 			c.checkMove(t, func(t testing.TB, key string) { c.Failover(t, key) })
 		})
@@ -104,8 +106,9 @@ func (c *clusterRig) moveUnderLoad(t *testing.T, move func(t testing.TB, key str
 					})
 					// A failover that gets no votes pauses the primary for 5s.
 					// That can outlast WithLock's wait for the release, which
-					// then continues in the background.
-					if ctx.Err() == nil && !isReleaseTimeout(err) {
+					// then continues in the background. With replica reads, the
+					// old primary refuses calls until the topology is reloaded.
+					if ctx.Err() == nil && !isReleaseTimeout(err) && !(c.replicaReads && transport.IsFromReplica(err)) {
 						assert.NoError(t, err)
 					}
 				}
