@@ -49,7 +49,7 @@ var limits = map[string][]string{
 func TestPageLimits(t *testing.T) {
 	rows := tableRows("Value", readPage(t, "docs/usage.md"))
 	require.Len(t, rows, len(limits))
-	scopes, imports := make(map[string]*types.Scope), timeImporter{importer.Default()}
+	scopes, imports := make(map[string]*types.Scope), timeImporter{importer.ForCompiler(token.NewFileSet(), "source", nil)}
 	for _, row := range rows {
 		require.Contains(t, limits, row[0])
 		var want []int64
