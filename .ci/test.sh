@@ -41,13 +41,14 @@ integration_on() {
 }
 
 # step_test hides redis-server, because the README's command must not need it.
+# It adds the long tests, which would be too slow for step_race.
 step_test() {
-	export REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS=
+	export REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS= REDISLOCK_LONG_TESTS=1
 	go test . ./internal/test/api
 }
 
-# step_race yields the processor to the other steps. Its tests run in virtual
-# time, so delays do not affect them.
+# step_race yields the processor to the other steps. Its tests use virtual time,
+# so only the overall timeout limits a slow run.
 step_race() {
 	use_race_detector
 	nice go test ./internal/test/api
