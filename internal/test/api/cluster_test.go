@@ -169,7 +169,7 @@ func TestCallsRecoverSoonAfterFailover(t *testing.T) {
 					for _, name := range []string{"expired", "released"} {
 						waiters[name] = waitFor(ctx, locker(), name, time.Hour)
 					}
-					time.Sleep(4 * time.Second) // a renewal and the expiry fall in the outage
+					time.Sleep(4 * time.Second) // the outage covers the renewal at 5s and the expiry at 6s
 
 					p.replicate()
 					f.lose(p.old.Net)
@@ -199,7 +199,7 @@ func TestCallsRecoverSoonAfterFailover(t *testing.T) {
 }
 
 // The replica misses the last turns, so it revives a lock and tickets that have
-// ended. Sections are shorter than the outage, so not even one may overlap.
+// ended. Each section ends before the failover, so none may overlap.
 func TestTurnsGoOnAfterLossyFailover(t *testing.T) {
 	const ttl, section = 5 * time.Second, 50 * time.Millisecond
 	for name, f := range failovers {

@@ -84,7 +84,7 @@ func TestFleetServesWaitersInOrder(t *testing.T) {
 }
 
 // A renewal takes half a microsecond off the first ticket's score; see
-// lua/lib/heir.lua. The scripts of the releases know only whole scores.
+// lua/lib/heir.lua. Earlier releases write only whole scores.
 func TestFleetServesTicketMarkedByRenewal(t *testing.T) {
 	for _, old := range []version{secondRelease, lastRelease} {
 		t.Run(string(old), func(t *testing.T) {

@@ -201,7 +201,7 @@ func TestServerACLMissingPermissionFailsFast(t *testing.T) {
 			assert.Contains(t, err.Error(), "lock:a")
 			assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
 			assert.NotErrorIs(t, err, redislock.ErrNotHeld)
-			if slices.Contains(aclKeys, missing) { // exercise stopped at Inspect
+			if slices.Contains(aclKeys, missing) { // exercise failed before it reached Acquire
 				_, err := lk.Acquire(t.Context(), "a", time.Hour)
 				assert.ErrorContains(t, err, "NOPERM")
 				assert.Empty(t, r.value(t, "a"))

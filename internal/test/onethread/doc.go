@@ -3,7 +3,7 @@
 //
 // The runtime runs all timers of a bubble under one context of the race
 // detector. If two threads receive from expired timers at once, they corrupt
-// that context, and the binary crashes (see go.dev/issue/78156). One thread is
-// enough to find races, since the detector looks for missing synchronization
-// and not for simultaneous access.
+// that context, and the binary crashes. One thread is enough to find races,
+// since the detector looks for missing synchronization and not for simultaneous
+// access.
 package onethread
