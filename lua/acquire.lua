@@ -44,7 +44,8 @@ local function wait()
   return register(ticket, place, stale, lifetime)
 end
 
-local current -- the lock's value, unless this request has set it
+-- The lock's value, unless this request has set it.
+local current
 local record = redis.pcall('GET', KEYS[2])
 local last_minted = not failed(record) and fence_in(record)
 
