@@ -152,7 +152,7 @@ func TestFlappingIsReportedOnce(t *testing.T) {
 		in := newTestInbox()
 		in.fails(0, io.EOF)
 		in.fails(0, io.EOF)
-		for began := time.Now(); time.Since(began) < warnUnsubscribedAfter; time.Sleep(time.Second / 2) {
+		for began := time.Now(); time.Since(began) < warnAfter; time.Sleep(time.Second / 2) {
 			in.fails(0, io.EOF)
 			require.Empty(t, in.reasons)
 		}

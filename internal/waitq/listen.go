@@ -101,6 +101,9 @@ func (in *Inbox) receive(ctx context.Context, ps *redis.PubSub) error {
 			}
 			in.confirmed(ps)
 		}
+		if in.dropped() {
+			return errMisplaced
+		}
 	}
 }
 
@@ -164,7 +167,7 @@ func (in *Inbox) ended(err error) (pause time.Duration, again bool) {
 		// Warn here, because Inbox.Polls will not: tickets are queued whenever
 		// the inbox is up, even though many pushes are lost.
 		in.problem = fmt.Errorf("the subscription does not last: %w", err)
-		if time.Since(in.flapped) >= warnUnsubscribedAfter {
+		if time.Since(in.flapped) >= warnAfter {
 			in.warn(noPushes)
 		}
 	}

@@ -17,10 +17,10 @@ import (
 const (
 	misplacedPause = time.Second // initial pause between resubscriptions
 	misplacedReset = time.Minute // quiet time that resets the backoff
-	// How long a queue polls before a warning is logged, with and without a
-	// live subscription.
-	warnMisplacedAfter    = time.Second
-	warnUnsubscribedAfter = 3 * time.Second
+	slotMoveTime   = time.Second // for which a cluster's inbox is not suspected
+	// warnAfter is how long a queue polls before a warning is logged. It leaves
+	// time for one resubscription.
+	warnAfter = 3 * time.Second
 
 	noPushes = "redislock: no pushes arrive; waiting by polling"
 )
@@ -62,9 +62,18 @@ func (in *Inbox) NotQueued(sent time.Time) {
 	}
 	in.problem = errMisplaced
 	if in.placed.missed(time.Now()) {
-		go in.pubsub.Close() // which blocks while go-redis reconnects
-		in.pubsub = nil
+		in.pubsub = nil // the listener resubscribes; see Inbox.dropped
 	}
+}
+
+// dropped reports whether NotQueued has given up the live subscription. The
+// listener asks after each read, so within inboxProbe. Closing the subscription
+// from outside would be quicker, but that waits for a mutex which go-redis holds
+// while it reconnects, and such a wait stops the clock of a synctest bubble.
+func (in *Inbox) dropped() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.live.Load() && in.pubsub == nil
 }
 
 // Polls records that a queue has been polling since the given time, and logs a
@@ -75,12 +84,10 @@ func (in *Inbox) Polls(since time.Time) {
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	limit := warnUnsubscribedAfter
 	if in.live.Load() { // resubscribing has not helped
-		limit = warnMisplacedAfter
 		since = later(since, in.placed.first)
 	}
-	if in.problem != nil && time.Since(since) >= limit {
+	if in.problem != nil && time.Since(since) >= warnAfter {
 		in.warn(noPushes)
 	}
 }

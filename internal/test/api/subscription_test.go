@@ -299,6 +299,31 @@ func TestDroppedSubscriptionReconnectsImmediately(t *testing.T) {
 	})
 }
 
+// The waiter finds its ticket refused while go-redis reconnects the
+// subscription. Nothing may then wait for go-redis's mutex, or the clock of the
+// bubble would stop.
+func TestSlowReconnectOfSubscription(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		conns := make(chan net.Conn, 10)
+		slow := r.Connect(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				time.Sleep(time.Second)
+				conn, err := r.Net.Dial(ctx, network, addr)
+				conns <- conn
+				return conn, err
+			}
+		})
+		lk := r.lockerOn(&splitClient{Client: r.Connect(), to: slow}, redislock.WithPollInterval(100*time.Millisecond))
+		lock := r.acquire("a", time.Hour)
+		waiter := waitFor(t.Context(), lk, "a", time.Hour)
+		time.Sleep(5 * time.Second)
+		require.NoError(t, (<-conns).Close())
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 1, r.subscribers())
+		requireHandoff(t, lock, waiter)
+	})
+}
+
 // Any reply to PING shows that the connection is alive, including the MISCONF
 // of a server that cannot save.
 func TestPingErrorKeepsSubscription(t *testing.T) {

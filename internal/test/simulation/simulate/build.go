@@ -40,9 +40,6 @@ func bubbleRand() uint64 {
 	{"runtime/synctest.go", "\tbubble.now = synctestBaseTime\n", "\tbubble.now = synctestBaseTime\n\tbubbleState, bubbleWall = 0, 0\n"},
 	{"runtime/proc.go", "if pp.schedtick%61 == 0 && !sched.runq.empty() {", "if false {"},
 	{"internal/sync/mutex.go", "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 60"},
-	// go-redis holds a mutex while it reconnects a subscription. A goroutine that
-	// waits for it must not stop the clock.
-	{"runtime/runtime2.go", "isIdleInSynctest = [len(waitReasonStrings)]bool{", "isIdleInSynctest = [len(waitReasonStrings)]bool{waitReasonSyncMutexLock: true,"},
 	{"runtime/proc.go", "if retake(now) != 0 {", "if false {"},
 }
 
