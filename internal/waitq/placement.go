@@ -17,8 +17,10 @@ import (
 const (
 	misplacedPause = time.Second // initial pause between resubscriptions
 	misplacedReset = time.Minute // quiet time that resets the backoff
-	slotMoveTime   = time.Second // for which a cluster's inbox is not suspected
-	// warnAfter is how long a queue polls before a warning is logged. It leaves
+	// suspectAfter is how long a queue must poll despite a live subscription
+	// before that counts as more than a moving slot or a dropped connection.
+	suspectAfter = time.Second
+	// warnAfter is how long a problem lasts before it is logged. That leaves
 	// time for one resubscription.
 	warnAfter = 3 * time.Second
 
@@ -84,10 +86,11 @@ func (in *Inbox) Polls(since time.Time) {
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.live.Load() { // resubscribing has not helped
-		since = later(since, in.placed.first)
+	lasts := time.Since(since) >= warnAfter
+	if in.live.Load() { // short waits add up, until resubscribing helps
+		lasts = time.Since(since) >= suspectAfter && time.Since(in.placed.first) >= warnAfter
 	}
-	if in.problem != nil && time.Since(since) >= warnAfter {
+	if in.problem != nil && lasts {
 		in.warn(noPushes)
 	}
 }

@@ -103,7 +103,7 @@ func (t *Table) EndAttempt(w *Waiter, a Attempt, r protocol.AcquireReply, err er
 	// A ticket that is not queued suggests that its inbox is subscribed on the
 	// wrong server. On a cluster, it usually means that the slot is moving.
 	in := t.Inboxes.Of(w.Key)
-	if in != nil && in == a.via && (!t.Clustered || time.Since(polling) >= slotMoveTime) {
+	if in != nil && in == a.via && (!t.Clustered || time.Since(polling) >= suspectAfter) {
 		in.NotQueued(r.Sent)
 	}
 	in.Polls(polling)

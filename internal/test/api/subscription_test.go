@@ -276,6 +276,18 @@ func TestSubscriptionOnWrongServerIsLoggedOnce(t *testing.T) {
 	})
 }
 
+func TestShortWaitsRevealSubscriptionOnWrongServer(t *testing.T) {
+	onTwoServers(t, func(t *testing.T, r, other *fakeRedis) {
+		lk := r.lockerOn(&splitClient{Client: r.Connect(), to: other.Connect()})
+		r.acquire("a", time.Hour)
+		for range 5 {
+			_, err := lk.Acquire(t.Context(), "a", time.Hour, redislock.WithWait(2*time.Second))
+			require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		}
+		require.Len(t, r.Logged("waiting by polling"), 1)
+	})
+}
+
 func TestDroppedSubscriptionReconnectsImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		proxy := &subscriptionCutter{after: func() time.Duration { return -1 }}
