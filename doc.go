@@ -10,6 +10,7 @@
 //			return rebuild(ctx, lock.Fence())
 //		})
 //
+// [Locker.TryWithLock] skips the function if the name is taken.
 // [Locker.Acquire] and [Locker.TryAcquire] leave the release to the caller.
 // [Locker.WithLocks] takes several names at once, [WithShared] and [WithLimit]
 // select read locks and semaphores, and [Locker.Once] runs a scheduled job on
@@ -55,8 +56,9 @@
 // no longer holds the token. A lost lock never becomes valid again.
 //
 // The watchdog renews the lease every third of the TTL. It is on in WithLock,
-// WithLocks and Once, and Acquire starts it if [WithWatchdog] is given. Without
-// it, a holder notices a deleted key only when it next calls Redis.
+// TryWithLock, WithLocks and Once, and Acquire starts it if [WithWatchdog] is
+// given. Without it, a holder notices a deleted key only when it next calls
+// Redis.
 //
 // # Contexts
 //

@@ -109,6 +109,36 @@ func ExampleLocker_WithLock_lost() {
 	// the work may have run twice
 }
 
+// TryWithLock skips the function while somebody else holds the lock.
+func ExampleLocker_TryWithLock() {
+	client, server := exampleRedis()
+	defer server.Close()
+	defer client.Close()
+	ctx := context.Background()
+	locker := redislock.New(client)
+
+	export := func() {
+		ran, err := locker.TryWithLock(ctx, "export", 30*time.Second, func(context.Context, *redislock.Lock) error {
+			fmt.Println("exporting")
+			return nil
+		})
+		switch {
+		case err != nil:
+			fmt.Println("failed:", err)
+		case !ran:
+			fmt.Println("skipped: an export is running")
+		}
+	}
+	export()
+	if _, err := locker.Acquire(ctx, "export", time.Minute); err != nil { // as another process would
+		panic(err)
+	}
+	export()
+	// Output:
+	// exporting
+	// skipped: an export is running
+}
+
 // report rebuilds a report while holding a lock.
 func report(ctx context.Context, locker *redislock.Locker) (err error) {
 	lock, err := locker.Acquire(ctx, "report", time.Minute, redislock.WithWait(10*time.Second))

@@ -258,8 +258,8 @@ func (o acquireOptions) check(quorum bool) error {
 }
 
 // WithWatchdog renews the lease every third of its TTL until the lock is
-// released or lost. It is the default only in WithLock, WithLocks and Once.
-// Check the error of Release even with a watchdog.
+// released or lost. It is the default only in the methods that run a function,
+// such as WithLock. Check the error of Release even with a watchdog.
 //
 // A watchdog uses a goroutine only while it renews. With thousands of locks,
 // the first renewal may come early, to spread the load.
@@ -299,7 +299,8 @@ func WithMinHold(d time.Duration) AcquireOption {
 // WithWait limits how long an acquisition waits for the lock, or for all locks
 // of a set. By default only ctx limits the wait. After d the call returns
 // within 50 ms, with [ErrNotAcquired] and no context error. If d <= 0, it tries
-// once, like [Locker.TryAcquire]. TryAcquire and Resume ignore this option.
+// once, like [Locker.TryAcquire]. TryAcquire, TryWithLock and Resume ignore
+// this option.
 //
 // A request that is in flight after d gets a moment for its reply, so even a
 // very short wait can acquire a free lock. A wait that ends during an outage

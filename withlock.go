@@ -53,6 +53,33 @@ func (lk *Locker) WithLock(ctx context.Context, name string, ttl time.Duration, 
 	return runUnder(ctx, lock, fn)
 }
 
+// TryWithLock is like [Locker.WithLock], but does not wait for the lock, and
+// ignores [WithWait]. It suits work that can be skipped while somebody else is
+// doing it.
+//
+// ran reports whether fn was called. The result is false, nil if the name is
+// taken or another process is ahead in the queue. Any other failure to acquire
+// the lock, such as an outage or [ErrDeadlock], is an error that matches
+// [ErrNotRun]. Once fn has been called, err is what WithLock would return, even
+// if it matches [ErrNotAcquired] because fn tried another lock.
+//
+// TryWithLock panics if fn is nil.
+func (lk *Locker) TryWithLock(ctx context.Context, name string, ttl time.Duration, fn func(ctx context.Context, lock *Lock) error, opts ...AcquireOption) (ran bool, err error) {
+	if fn == nil {
+		panic("redislock: TryWithLock(nil): a function is needed")
+	}
+	o := lk.opts.withLock.with(opts)
+	o.wait, o.hasWait = 0, true
+	lock, err := lk.acquire(ctx, name, ttl, o)
+	if errors.Is(err, ErrNotAcquired) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	return true, runUnder(ctx, lock, fn)
+}
+
 // A guard protects a critical section. It is a *Lock or a *Locks.
 type guard interface {
 	Context(parent context.Context) (context.Context, context.CancelFunc)

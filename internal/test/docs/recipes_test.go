@@ -24,14 +24,9 @@ import (
 // docs/recipes.md quotes the functions below and those in examples/recipes.
 
 func exportUnlessBusy(ctx context.Context, locker *redislock.Locker, export func(ctx context.Context) error) error {
-	ran := false
-	err := locker.WithLock(ctx, "export", 30*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
-		ran = true
+	_, err := locker.TryWithLock(ctx, "export", 30*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
 		return export(ctx)
-	}, redislock.WithWait(0))
-	if !ran && errors.Is(err, redislock.ErrNotAcquired) {
-		return nil // another process has the lock
-	}
+	})
 	return err
 }
 
