@@ -17,6 +17,7 @@ func init() {
 
 func (lk *Locker) settings(name string, ttl time.Duration, opts []AcquireOption) access.Settings {
 	o := lk.opts.withLock.with(opts)
+	lk.opts.warnOfBareNumbers(o.bare) // the first call may be a month away
 	keys, err := lk.keysFor(name)
 	s := access.Settings{Log: lk.log, Key: keys.Lock, Shared: o.shared, Wait: protocol.MaxLease}
 	if o.hasWait {

@@ -123,6 +123,7 @@ type acquisition struct {
 
 // newAcquisition validates the arguments and creates a token.
 func (lk *Locker) newAcquisition(ctx context.Context, op, name string, ttl time.Duration, opts acquireOptions) (*acquisition, error) {
+	lk.opts.warnOfBareNumbers(opts.bare)
 	keys, err := lk.keysFor(name)
 	keys.Shared = opts.shared
 	a := &acquisition{lk: lk, resumes: op == opResume, opts: opts, observed: lk.opts.observer.observe(ctx, name, keys.Lock)}

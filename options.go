@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/redislock/redislock/internal/dispatch"
@@ -29,6 +30,10 @@ const (
 )
 
 // Option configures a [Locker]. A nil Option does nothing.
+//
+// A duration needs its unit, as in 5*time.Second; a bare 5 means nanoseconds.
+// The Locker logs one warning for each kind of Option or [AcquireOption] that
+// is given a positive duration below a millisecond.
 type Option func(*options)
 
 type options struct {
@@ -47,6 +52,9 @@ type options struct {
 
 	plain    acquireOptions // defaults of Acquire and its relatives
 	withLock acquireOptions // defaults of WithLock and WithLocks
+
+	bare       *bareNumber
+	warnedBare sync.Map // the names of the options that have been logged
 }
 
 func newOptions(opts []Option) *options {
@@ -64,6 +72,8 @@ func newOptions(opts []Option) *options {
 	}
 	o.log = dispatch.NewLogger(o.logger)
 	o.observer = newObserver(o.observers, o.log)
+	o.warnOfBareNumbers(o.bare)
+	o.warnOfBareNumbers(o.plain.bare)
 	return o
 }
 
@@ -126,8 +136,10 @@ func WithObserver(f func(ctx context.Context, e Event)) Option {
 // rarely reused. WithFenceRetention panics unless d is positive.
 func WithFenceRetention(d time.Duration) Option {
 	mustBePositive("WithFenceRetention", d)
-	d = min(d, protocol.MaxLease)
-	return func(o *options) { o.fenceRetention = d }
+	return func(o *options) {
+		o.fenceRetention = min(d, protocol.MaxLease)
+		o.bare = o.bare.note("WithFenceRetention", d)
+	}
 }
 
 // WithPollInterval sets the longest time that the first waiter for a name goes
@@ -140,8 +152,10 @@ func WithFenceRetention(d time.Duration) Option {
 // when the holder's lease ends.
 func WithPollInterval(d time.Duration) Option {
 	mustBePositive("WithPollInterval", d)
-	d = min(max(d, transport.MinBackoff), protocol.MaxLease)
-	return func(o *options) { o.pollInterval = d }
+	return func(o *options) {
+		o.pollInterval = min(max(d, transport.MinBackoff), protocol.MaxLease)
+		o.bare = o.bare.note("WithPollInterval", d)
+	}
 }
 
 // WithReplicas makes an acquisition wait up to timeout for n replicas to
@@ -163,8 +177,10 @@ func WithReplicas(n int, timeout time.Duration) Option {
 		panic(fmt.Sprintf("redislock: WithReplicas(%d): must not be negative", n))
 	}
 	mustBePositive("WithReplicas", timeout)
-	timeout = min(timeout, protocol.MaxLease)
-	return func(o *options) { o.replicas, o.replicaTimeout = n, timeout }
+	return func(o *options) {
+		o.replicas, o.replicaTimeout = n, min(timeout, protocol.MaxLease)
+		o.bare = o.bare.note("WithReplicas", timeout)
+	}
 }
 
 // WithNodeTimeout sets how long a Locker made by [NewQuorum] waits for one
@@ -181,8 +197,10 @@ func WithReplicas(n int, timeout time.Duration) Option {
 // for their retries, a few seconds in total. A timeout set here stays as it is.
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
-	d = min(max(d, minNodeTimeout), protocol.MaxLease)
-	return func(o *options) { o.nodeTimeout = d }
+	return func(o *options) {
+		o.nodeTimeout = min(max(d, minNodeTimeout), protocol.MaxLease)
+		o.bare = o.bare.note("WithNodeTimeout", d)
+	}
 }
 
 // WithDefaults sets options for every acquisition of the Locker, including
@@ -217,6 +235,7 @@ type acquireOptions struct {
 	minHold    time.Duration
 	wait       time.Duration
 	metadata   string
+	bare       *bareNumber
 
 	// Set by the calling method.
 	purpose Purpose // reported to observers
@@ -277,7 +296,10 @@ func WithoutWatchdog() AcquireOption {
 // It does not limit Extend, and has no effect on a lock without a watchdog. An
 // acquisition with d <= 0 fails with ErrInvalidTTL.
 func WithMaxHold(d time.Duration) AcquireOption {
-	return func(o *acquireOptions) { o.maxHold, o.hasMaxHold = min(d, protocol.MaxLease), true }
+	return func(o *acquireOptions) {
+		o.maxHold, o.hasMaxHold = min(d, protocol.MaxLease), true
+		o.bare = o.bare.note("WithMaxHold", d)
+	}
 }
 
 // WithMinHold keeps the name taken for at least d after the grant, on the
@@ -293,7 +315,10 @@ func WithMaxHold(d time.Duration) AcquireOption {
 // WithWait(0), and choose d above the hosts' clock skew and below the period
 // minus that skew. [Locker.Once] needs no such estimate.
 func WithMinHold(d time.Duration) AcquireOption {
-	return func(o *acquireOptions) { o.minHold = min(d, protocol.MaxLease) }
+	return func(o *acquireOptions) {
+		o.minHold = min(d, protocol.MaxLease)
+		o.bare = o.bare.note("WithMinHold", d)
+	}
 }
 
 // WithWait limits how long an acquisition waits for the lock, or for all locks
@@ -306,7 +331,10 @@ func WithMinHold(d time.Duration) AcquireOption {
 // very short wait can acquire a free lock. A wait that ends during an outage
 // returns the outage instead of ErrNotAcquired.
 func WithWait(d time.Duration) AcquireOption {
-	return func(o *acquireOptions) { o.wait, o.hasWait = min(max(d, 0), protocol.MaxLease), true }
+	return func(o *acquireOptions) {
+		o.wait, o.hasWait = min(max(d, 0), protocol.MaxLease), true
+		o.bare = o.bare.note("WithWait", d)
+	}
 }
 
 // WithShared acquires a read lock, which is held together with other shared

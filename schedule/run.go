@@ -124,8 +124,11 @@ func (r *runner) step(ctx context.Context, tick time.Time) (next time.Time, err 
 func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
 	job := func(ctx context.Context, lock *redislock.Lock) error { return r.job(ctx, tick, lock) }
 	return r.retry(ctx, next, func() error {
-		wait := redislock.WithWait(min(r.host.Wait, r.until(next)))
-		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), wait)...)
+		wait := min(r.host.Wait, r.until(next))
+		if wait > 0 { // less than a millisecond would be logged as the caller's mistake
+			wait = max(wait, time.Millisecond)
+		}
+		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), redislock.WithWait(wait))...)
 		refused := !ran && errors.Is(err, redislock.ErrNotAcquired)
 		switch {
 		case ran && err != nil: // also at shutdown, which may lose the tick

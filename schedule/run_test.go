@@ -194,6 +194,20 @@ func TestWithWaitForgoesTakeover(t *testing.T) {
 	}
 }
 
+func TestOnlyTheCallersBareNumbersAreLogged(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.schedule = ticks{f.began.Add(period), f.began.Add(period + time.Microsecond)}
+		require.NoError(t, <-f.start(0).done)
+		require.Empty(t, f.Logged(""))
+
+		f.schedule = Every(time.Hour)
+		f.start(0, redislock.WithWait(5))
+		require.Len(t, f.Logged("option=WithWait duration=5ns"), 1, "the warning must not wait for the first tick")
+		require.Contains(t, f.runsAt(time.Hour), "1h0m0s@1h0m0s")
+		require.Len(t, f.Logged(""), 1)
+	})
+}
+
 func TestTickOutlastsOutageUntilNextIsDue(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		outage := func(from, to time.Duration) {
@@ -312,6 +326,7 @@ func TestRunRejectsInvalidArguments(t *testing.T) {
 			}{
 				{nil, "is nil"}, {(*ticks)(nil), "is nil"}, {nextFunc(nil), "is nil"},
 				{Every(0), "must be positive"}, {Every(-period), "must be positive"},
+				{Every(60), "time.Duration"}, {Every(time.Millisecond - 1), "below a millisecond"},
 				{nextFunc(func(t time.Time) time.Time { return t }), "does not advance"},
 				{nextFunc(func(t time.Time) time.Time { return t.Add(period) }), "use schedule.Every"},
 			} {

@@ -29,7 +29,7 @@ type Schedule interface {
 
 // Every returns the schedule whose ticks are the multiples of d since the Unix
 // epoch. It knows no time zones: Every(24*time.Hour) is midnight UTC. [Run]
-// returns an error if d is not positive.
+// returns an error if d is less than a millisecond, as in Every(60).
 func Every(d time.Duration) Schedule { return every(d) }
 
 type every time.Duration
@@ -47,6 +47,8 @@ func firstTick(s Schedule, now time.Time) (time.Time, error) {
 	}
 	if period, ok := s.(every); ok && period <= 0 {
 		return time.Time{}, fmt.Errorf("schedule: Every(%s): the period must be positive", time.Duration(period))
+	} else if ok && period < every(time.Millisecond) {
+		return time.Time{}, fmt.Errorf("schedule: Every(%s): the period is below a millisecond; it is a time.Duration, as in 60*time.Second", time.Duration(period))
 	}
 	tick, err := tickAfter(s, now)
 	if err != nil || tick.IsZero() {

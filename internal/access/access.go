@@ -10,7 +10,8 @@ import (
 )
 
 // SettingsOf returns the settings of a call of WithLock on a *redislock.Locker
-// with a []redislock.AcquireOption. It sends nothing.
+// with a []redislock.AcquireOption. It sends nothing, but logs the warnings
+// that the call would log about its options.
 var SettingsOf func(locker any, name string, ttl time.Duration, opts any) Settings
 
 // ForTerm is the redislock.AcquireOption that sets redislock.PurposeTerm.
