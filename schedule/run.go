@@ -74,6 +74,10 @@ func (r *runner) run(ctx context.Context) error {
 	if r.host.Invalid != nil {
 		return r.host.Invalid
 	}
+	if err := check(r.schedule); err != nil {
+		return err
+	}
+	r.schedule = verified{r.schedule}
 	tick, err := firstTick(r.schedule, r.now())
 	if err != nil {
 		return err

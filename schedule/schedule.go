@@ -40,57 +40,23 @@ func (e every) Next(t time.Time) time.Time {
 	return t.Add(-offset).Truncate(period).Add(offset).Add(period)
 }
 
-// firstTick validates s and returns its first tick after now.
-func firstTick(s Schedule, now time.Time) (time.Time, error) {
+// check rejects a schedule that was built from invalid arguments.
+func check(s Schedule) error {
 	if isNil(s) {
-		return time.Time{}, errors.New("schedule: the schedule is nil")
+		return errors.New("schedule: the schedule is nil")
 	}
-	if period, ok := s.(every); ok && period <= 0 {
-		return time.Time{}, fmt.Errorf("schedule: Every(%s): the period must be positive", time.Duration(period))
-	} else if ok && period < every(time.Millisecond) {
-		return time.Time{}, fmt.Errorf("schedule: Every(%s): the period is below a millisecond; it is a time.Duration, as in 60*time.Second", time.Duration(period))
+	if s, ok := s.(every); ok {
+		switch period := time.Duration(s); {
+		case period <= 0:
+			return fmt.Errorf("schedule: Every(%s): the period must be positive", period)
+		case period < time.Millisecond:
+			return fmt.Errorf("schedule: Every(%s): the period is below a millisecond; it is a time.Duration, as in 60*time.Second", period)
+		}
 	}
-	tick, err := tickAfter(s, now)
-	if err != nil || tick.IsZero() {
-		return time.Time{}, err
-	}
-	// A host that starts just before the tick must arrive at the same one.
-	if !s.Next(tick.Add(-time.Nanosecond)).Equal(tick) {
-		return time.Time{}, errors.New("schedule: the schedule counts from its caller, like @every, " +
-			"so each host would have its own ticks; use schedule.Every")
-	}
-	return tick, nil
+	return nil
 }
 
 func isNil(s Schedule) bool {
 	v := reflect.ValueOf(s)
 	return s == nil || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil()
-}
-
-// tickAfter is like s.Next, but fails if s does not advance.
-func tickAfter(s Schedule, t time.Time) (time.Time, error) {
-	tick := s.Next(t)
-	if !tick.IsZero() && !tick.After(t) {
-		return time.Time{}, fmt.Errorf("schedule: the schedule does not advance: Next(%s) is %s", t, tick)
-	}
-	return tick, nil
-}
-
-// newestDue returns the last tick that is due at now, given one that is, and
-// the tick that follows it.
-func newestDue(s Schedule, due, now time.Time) (newest, next time.Time, err error) {
-	// A clock that is set after booting can jump over decades of ticks, so bisect.
-	// No tick lies between end and now.
-	for end := now; ; {
-		if next, err = tickAfter(s, due); err != nil || next.IsZero() || next.After(now) {
-			return due, next, err
-		}
-		due = next
-		middle := due.Add(end.Sub(due) / 2)
-		if tick := s.Next(middle); tick.After(due) && !tick.After(now) {
-			due = tick
-		} else {
-			end = middle
-		}
-	}
 }

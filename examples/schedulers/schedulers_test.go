@@ -87,9 +87,45 @@ func TestTicksThroughDaylightSaving(t *testing.T) {
 	}
 }
 
+// Where the clocks change at midnight or not on the hour, robfig/cron gives
+// some times that its expression does not match, or that have passed.
+func TestTicksThroughUnusualDaylightSaving(t *testing.T) {
+	for _, c := range []struct {
+		expression, start string
+		want              []string // the first ticks
+	}{
+		{"CRON_TZ=Africa/Cairo 0 9 * * SUN-THU", "2027-04-29T10:00:00+02:00", []string{"2027-05-02T09:00:00+03:00"}},
+		{"CRON_TZ=Africa/Cairo 0 1 * * THU,SAT", "2027-04-29T00:30:00+02:00", []string{"2027-04-29T01:00:00+02:00", "2027-05-01T01:00:00+03:00"}},
+		{"CRON_TZ=America/Santiago 0 9 * * MON-SAT", "2027-09-04T10:00:00-04:00", []string{"2027-09-06T09:00:00-03:00"}},
+		{"CRON_TZ=Australia/Lord_Howe 30 1 * * *", "2027-10-03T01:40:00+10:30", []string{"2027-10-04T01:30:00+11:00"}},
+		{"CRON_TZ=Pacific/Chatham 0 3 * * *", "2027-04-04T02:50:00+12:45", []string{"2027-04-04T03:00:00+12:45", "2027-04-05T03:00:00+12:45"}},
+	} {
+		t.Run(c.expression, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				start, err := time.Parse(time.RFC3339, c.start)
+				require.NoError(t, err)
+				time.Sleep(time.Until(start))
+				ticks, err := cron.ParseStandard(c.expression)
+				require.NoError(t, err)
+				ctx, stop := context.WithTimeout(t.Context(), 4*day)
+				defer stop()
+				var got []string
+				err = schedule.Run(ctx, redislocktest.New(t).Locker(), "report", ticks, time.Minute, func(_ context.Context, tick time.Time, _ *redislock.Lock) error {
+					if got = append(got, tick.In(ticks.(*cron.SpecSchedule).Location).Format(time.RFC3339)); len(got) == len(c.want) {
+						stop()
+					}
+					return nil
+				})
+				require.ErrorIs(t, err, context.Canceled)
+				require.Equal(t, c.want, got)
+			})
+		})
+	}
+}
+
 func TestRelativeExpressionIsRejected(t *testing.T) {
 	locker := redislocktest.New(t).Locker()
-	for _, expression := range []string{"@every 2s", "@every 5m", "@every 24h"} {
+	for _, expression := range []string{"@every 2s", "@every 3s", "@every 5m", "@every 24h"} {
 		ticks, err := cron.ParseStandard(expression)
 		require.NoError(t, err)
 		require.ErrorContains(t, schedule.Run(t.Context(), locker, "report", ticks, time.Minute, new(journal).job), "schedule.Every")
