@@ -38,3 +38,28 @@ func Example() {
 	// nanoseconds of the tick: 0
 	// context canceled
 }
+
+// A host that starts after a tick was due runs it, unless it is complete.
+func ExampleCatchUp() {
+	server, err := miniredis.Run()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer server.Close()
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer client.Close()
+	ctx, shutDown := context.WithCancel(context.Background())
+	defer shutDown()
+
+	daily := schedule.CatchUp(schedule.Every(24*time.Hour), 24*time.Hour)
+	err = schedule.Run(ctx, redislock.New(client), "report", daily, 30*time.Second,
+		func(ctx context.Context, tick time.Time, lock *redislock.Lock) error {
+			fmt.Println("the report that was due at", tick.UTC().Format("15:04 MST"))
+			shutDown()
+			return nil
+		})
+	fmt.Println(err)
+	// Output:
+	// the report that was due at 00:00 UTC
+	// context canceled
+}

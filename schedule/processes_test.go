@@ -5,10 +5,12 @@ package schedule
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log"
 	"log/slog"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -35,6 +37,7 @@ type processConfig struct {
 	Addr, Dir string
 	Skew      time.Duration
 	OnlyTick  time.Time // if set, the process starts just before this last tick
+	Daily     bool      // the job is daily, and catches up
 }
 
 // The next run hangs if the file hang exists, until the file resume does. The
@@ -47,13 +50,15 @@ func init() {
 	if json.Unmarshal([]byte(os.Getenv(envProcess)), &c) != nil {
 		return
 	}
-	if err := c.run(); err != nil {
+	if err := c.run(); err != nil && !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}
 	os.Exit(0)
 }
 
 func (c processConfig) run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
 	journal, err := os.OpenFile(c.file("journal"), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return err
@@ -67,9 +72,15 @@ func (c processConfig) run() error {
 	if !c.OnlyTick.IsZero() {
 		r.schedule, c.Skew = ticks{c.OnlyTick}, time.Until(c.OnlyTick)-time.Second
 	}
+	if c.Daily {
+		r.schedule = CatchUp(Every(day), day/2)
+	}
 	r.job = func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
 		logger.Info("enter", "tick", tick)
 		defer logger.Info("leave", "tick", tick)
+		if c.Daily {
+			return c.dailyJob(ctx, logger.With("tick", tick))
+		}
 		if os.Remove(c.file("hang")) == nil {
 			logger.Info("hung", "tick", tick)
 			for ctx.Err() == nil && os.Remove(c.file("resume")) != nil {
@@ -78,7 +89,18 @@ func (c processConfig) run() error {
 		}
 		return ctx.Err()
 	}
-	return r.run(context.Background())
+	return r.run(ctx)
+}
+
+// dailyJob runs until the file finish exists.
+func (c processConfig) dailyJob(ctx context.Context, logger *slog.Logger) error {
+	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+		if _, err := os.Stat(c.file("finish")); err == nil {
+			logger.Info("complete")
+			return nil
+		}
+	}
+	return ctx.Err()
 }
 
 type journalLine struct {
@@ -107,14 +129,21 @@ func (f *processFleet) create(name string) {
 	require.NoError(f.t, os.WriteFile(f.file(name), nil, 0o600))
 }
 
-func (f *processFleet) start(skew time.Duration) {
+// A process is a running host.
+type process struct {
+	*redisserver.Program
+	pid int
+}
+
+func (f *processFleet) start(skew time.Duration) process {
 	f.Skew = skew
 	config, err := json.Marshal(f.processConfig)
 	require.NoError(f.t, err)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), envProcess+"="+string(config), "GORACE=atexit_sleep_ms=0 halt_on_error=1")
 	cmd.Stderr = os.Stderr
-	redisserver.StartProgram(f.t, cmd)
+	program := redisserver.StartProgram(f.t, cmd)
+	return process{program, cmd.Process.Pid}
 }
 
 func (f *processFleet) journal() (lines []journalLine) {
@@ -199,4 +228,63 @@ func TestKilledProcessLeavesTickToAnother(t *testing.T) {
 	completed := f.await("leave", time.Time{})
 	require.True(t, completed.Tick.Equal(f.OnlyTick))
 	require.NotEqual(t, killed.PID, completed.PID)
+}
+
+// Each new process starts after the tick was due, and the job cannot finish
+// before the last disturbance.
+func TestDailyJobSurvivesDeployStopAndKill(t *testing.T) {
+	f := newProcessFleet(t)
+	f.Daily = true
+	tick := Every(day).Next(time.Now())
+	skew := time.Until(tick.Add(time.Hour))
+	locker := redislock.New(f.server.Client(t))
+	linesOf := func(msg string) []journalLine {
+		return slices.DeleteFunc(f.journal(), func(l journalLine) bool { return l.Msg != msg })
+	}
+	// runsAmong waits until one of hosts runs the job and the others wait for it.
+	runsAmong := func(hosts []process) (running int) {
+		t.Helper()
+		require.Eventually(t, func() bool {
+			info, err := locker.Inspect(t.Context(), "a")
+			entered := linesOf("enter")
+			running = slices.IndexFunc(hosts, func(p process) bool { return len(entered) > 0 && p.pid == entered[len(entered)-1].PID })
+			return err == nil && info.Waiters >= len(hosts)-1 && running >= 0
+		}, time.Minute, 10*time.Millisecond)
+		return running
+	}
+	stop := func(hosts ...process) {
+		for _, p := range hosts {
+			require.NoError(t, syscall.Kill(p.pid, syscall.SIGTERM))
+		}
+		for _, p := range hosts {
+			<-p.Exited()
+		}
+	}
+	startAll := func() []process { return []process{f.start(skew), f.start(skew), f.start(skew)} }
+
+	hosts := startAll()
+	for range 3 {
+		hosts = append(hosts, f.start(skew))
+		runsAmong(hosts)
+		stop(hosts[0])
+		hosts = hosts[1:]
+	}
+	runsAmong(hosts)
+
+	stop(hosts...)
+	hosts = startAll()
+
+	killed := runsAmong(hosts)
+	hosts[killed].Kill()
+	hosts[killed] = f.start(skew)
+	runsAmong(hosts)
+	f.create("finish")
+
+	// The waiting hosts get their turns before this call does.
+	ran, err := locker.Once(t.Context(), "a", tick, processTTL, func(context.Context, *redislock.Lock) error { return nil })
+	require.NoError(t, err)
+	require.False(t, ran, "the tick was not recorded")
+	completed := linesOf("complete")
+	require.Len(t, completed, 1)
+	require.True(t, completed[0].Tick.Equal(tick))
 }

@@ -14,8 +14,9 @@ import (
 )
 
 // Run calls job for each tick of s that comes after the call, unless another
-// host completes it. It blocks until ctx ends, and then returns ctx.Err(). It
-// returns nil once s has no more ticks.
+// host completes it. With [CatchUp], it also takes up a recent tick from before
+// the call. It blocks until ctx ends, and then returns ctx.Err(). It returns
+// nil once s has no more ticks.
 //
 // Each tick goes through [redislock.Locker.Once] with name, ttl and opts. ttl
 // is the time for which a crash can delay a takeover, and does not limit the
@@ -28,18 +29,21 @@ import (
 // recover, until the next tick is due. [redislock.WithWait] shortens the wait
 // for a held lock. After a delay, the host goes on with the newest tick that is
 // due and drops the older ones. A running job is never interrupted for being
-// late.
+// late; [redislock.WithMaxHold] limits one that hangs.
 //
-// Failed jobs, outages and dropped ticks go to the Locker's logger, and Run
-// carries on. It stops at an error that waiting cannot fix, such as an invalid
-// argument, a shared lock, a missing permission or a closed client. Run tries
-// the credentials when it starts. Rejected credentials stop it only if they
-// have never worked during this Run.
+// Failed jobs, outages, and ticks that are dropped or caught up on go to the
+// Locker's logger, and Run carries on. It stops at an error that waiting cannot
+// fix, such as an invalid argument, a shared lock, a missing permission or a
+// closed client. Run tries the credentials when it starts. Rejected credentials
+// stop it only if they have never worked during this Run.
 //
 // Run rejects a schedule that is nil, does not advance, or counts from the
 // start of each process, like "@every 5m"; use [Every] for that. It panics if
-// locker or job is nil. If job panics, Run releases the lock and passes the
-// panic on.
+// locker or job is nil.
+//
+// If job panics, Run releases the lock and passes the panic on. The other hosts
+// then take the tick over, so a panic that repeats ends all of them. To prevent
+// that, recover in job and return an error.
 func Run(ctx context.Context, locker *redislock.Locker, name string, s Schedule, ttl time.Duration,
 	job func(ctx context.Context, tick time.Time, lock *redislock.Lock) error, opts ...redislock.AcquireOption) error {
 	if locker == nil || job == nil {
@@ -60,7 +64,8 @@ type runner struct {
 	clock    func() time.Time
 
 	host   *standby.Host
-	behind bool // the current series of dropped ticks has been logged
+	missed time.Time // the tick from before the start that CatchUp takes up, if any
+	behind bool      // the current series of dropped ticks has been logged
 }
 
 // now reads the wall clock alone, since ticks are times of day.
@@ -68,27 +73,27 @@ func (r *runner) now() time.Time { return r.clock().Round(0) }
 
 func (r *runner) run(ctx context.Context) error {
 	r.host = standby.NewHost(r.locker, r.name, r.ttl, r.opts)
+	defer r.host.Log.Wait(ctx)
 	if r.host.Shared {
 		return fmt.Errorf("schedule: %w: a shared lock would let several hosts run a tick", errors.ErrUnsupported)
 	}
 	if r.host.Invalid != nil {
 		return r.host.Invalid
 	}
-	if err := check(r.schedule); err != nil {
-		return err
-	}
-	r.schedule = verified{r.schedule}
-	tick, err := firstTick(r.schedule, r.now())
+	upcoming, err := r.plan()
 	if err != nil {
 		return err
 	}
-	defer r.host.Log.Wait(ctx)
+	tick := upcoming
+	if !r.missed.IsZero() {
+		tick = r.missed
+	}
 	if tick.IsZero() { // as with February 30
 		r.host.Log.Warn("redislock: a schedule has no ticks; the job will not run", "key", r.host.Key)
 		return nil
 	}
 	// The first tick may be a month away, and a wrong password should show now.
-	err = r.retry(ctx, tick, func() error { return r.host.CheckCredentials(ctx) })
+	err = r.retry(ctx, upcoming, func() error { return r.host.CheckCredentials(ctx) })
 	for err == nil && ctx.Err() == nil && !tick.IsZero() {
 		tick, err = r.step(ctx, tick)
 	}
@@ -96,6 +101,21 @@ func (r *runner) run(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return err
+}
+
+// plan validates the schedule, sets r.missed and returns the first tick that is
+// not yet due.
+func (r *runner) plan() (upcoming time.Time, err error) {
+	s, within, err := unwrap(r.schedule)
+	if err != nil {
+		return time.Time{}, err
+	}
+	r.schedule = verified{s}
+	now := r.now()
+	if upcoming, err = firstTick(r.schedule, now); err == nil {
+		r.missed, err = recentTick(r.schedule, now, within)
+	}
+	return upcoming, err
 }
 
 // clockCheck is the longest sleep. Timers do not follow the wall clock when it
@@ -126,7 +146,12 @@ func (r *runner) step(ctx context.Context, tick time.Time) (next time.Time, err 
 
 // runTick calls Once for tick, unless next is due before it gets the lock.
 func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
-	job := func(ctx context.Context, lock *redislock.Lock) error { return r.job(ctx, tick, lock) }
+	job := func(ctx context.Context, lock *redislock.Lock) error {
+		if tick.Equal(r.missed) {
+			r.host.Log.Info("redislock: catching up on a tick that was due before this host started", "key", r.host.Key, "tick", tick)
+		}
+		return r.job(ctx, tick, lock)
+	}
 	return r.retry(ctx, next, func() error {
 		wait := min(r.host.Wait, r.until(next))
 		if wait > 0 { // less than a millisecond would be logged as the caller's mistake

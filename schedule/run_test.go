@@ -327,6 +327,9 @@ func TestRunRejectsInvalidArguments(t *testing.T) {
 				{nil, "is nil"}, {(*ticks)(nil), "is nil"}, {nextFunc(nil), "is nil"},
 				{Every(0), "must be positive"}, {Every(-period), "must be positive"},
 				{Every(60), "time.Duration"}, {Every(time.Millisecond - 1), "below a millisecond"},
+				{CatchUp(nil, period), "is nil"}, {CatchUp(Every(60), period), "time.Duration"},
+				{CatchUp(f.schedule, -period), "must be positive"}, {CatchUp(f.schedule, 3600), "time.Duration"},
+				{CatchUp(nextFunc(func(t time.Time) time.Time { return t.Add(period) }), time.Hour), "use schedule.Every"},
 				{nextFunc(func(t time.Time) time.Time { return t }), "does not advance"},
 				{nextFunc(func(t time.Time) time.Time { return t.Add(period) }), "use schedule.Every"},
 			} {

@@ -7,7 +7,8 @@
 // lock's fence.
 //
 // A tick is not completed if it fails on every host, or if no host gets to it
-// before the next one is due. Such ticks are not made up.
+// before the next one is due. A host ignores the ticks from before its start,
+// so a deploy can lose one too. [CatchUp] prevents that.
 package schedule
 
 import (
@@ -40,18 +41,52 @@ func (e every) Next(t time.Time) time.Time {
 	return t.Add(-offset).Truncate(period).Add(offset).Add(period)
 }
 
-// check rejects a schedule that was built from invalid arguments.
-func check(s Schedule) error {
-	if isNil(s) {
-		return errors.New("schedule: the schedule is nil")
-	}
-	if s, ok := s.(every); ok {
-		switch period := time.Duration(s); {
-		case period <= 0:
-			return fmt.Errorf("schedule: Every(%s): the period must be positive", period)
-		case period < time.Millisecond:
-			return fmt.Errorf("schedule: Every(%s): the period is below a millisecond; it is a time.Duration, as in 60*time.Second", period)
+// CatchUp returns a schedule with the ticks of s that survives a restart. A
+// [Run] of the result begins with the newest tick that was due at most within
+// before the call, unless that tick is complete. Older ticks are not made up.
+// If another host is running the tick, Run waits, and takes over if that host
+// fails or stops.
+//
+// Choose within to cover a run of the job and a deploy. A job that has never
+// run counts as not complete, so its first deploy may start it at once.
+//
+// Pass the result directly to Run, since a Schedule that wraps it hides it.
+// Zero turns catching up off. Run returns an error for any other value below a
+// millisecond.
+func CatchUp(s Schedule, within time.Duration) Schedule { return catchUp{s, within} }
+
+type catchUp struct {
+	Schedule
+	within time.Duration
+}
+
+// unwrap validates the arguments that s was built from. It returns the schedule
+// that gives the ticks, and how far back to catch up.
+func unwrap(s Schedule) (_ Schedule, within time.Duration, err error) {
+	switch s := s.(type) {
+	case catchUp:
+		if s.within != 0 {
+			if err := checkDuration("CatchUp", "limit", s.within); err != nil {
+				return nil, 0, err
+			}
 		}
+		inner, within, err := unwrap(s.Schedule)
+		return inner, max(within, s.within), err
+	case every:
+		return s, 0, checkDuration("Every", "period", time.Duration(s))
+	}
+	if isNil(s) {
+		return nil, 0, errors.New("schedule: the schedule is nil")
+	}
+	return s, 0, nil
+}
+
+func checkDuration(function, meaning string, d time.Duration) error {
+	switch {
+	case d <= 0:
+		return fmt.Errorf("schedule: %s(%s): the %s must be positive", function, d, meaning)
+	case d < time.Millisecond:
+		return fmt.Errorf("schedule: %s(%s): the %s is below a millisecond; it is a time.Duration, as in 60*time.Second", function, d, meaning)
 	}
 	return nil
 }

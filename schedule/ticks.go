@@ -82,3 +82,22 @@ func newestDue(s Schedule, due, now time.Time) (newest, next time.Time, err erro
 		}
 	}
 }
+
+// recentTick returns the newest tick that is due at now and at most within old,
+// or the zero time.
+func recentTick(s Schedule, now time.Time, within time.Duration) (time.Time, error) {
+	// Go back in steps. Asked from further away, robfig/cron may skip a day that
+	// has no midnight, and it never gets past the day that Samoa left out in 2011.
+	for age := time.Duration(0); age < within; {
+		age += min(max(time.Hour, age/16), within-age)
+		tick, err := tickAfter(s, now.Add(-age).Add(-time.Nanosecond))
+		if err != nil {
+			return time.Time{}, err
+		}
+		if !tick.IsZero() && !tick.After(now) {
+			tick, _, err = newestDue(s, tick, now)
+			return tick, err
+		}
+	}
+	return time.Time{}, nil
+}

@@ -1,5 +1,6 @@
 // Cron runs a job on three replicas, from a cron expression in a time zone. The
-// first attempt at each tick fails, so another replica takes it over.
+// first attempt at each tick fails, so another replica takes it over. The
+// replicas also catch up on the last tick before their start, as after a deploy.
 package main
 
 import (
@@ -44,7 +45,8 @@ func main() {
 	for host := range 3 {
 		replicas.Go(func() {
 			locker := redislock.New(client, redislock.WithLogger(slog.With("host", host)))
-			err := schedule.Run(ctx, locker, "report", ticks, 10*time.Second, reports.write)
+			err := schedule.Run(ctx, locker, "report", schedule.CatchUp(ticks, time.Minute), 10*time.Second, reports.write,
+				redislock.WithMaxHold(time.Minute), redislock.WithMetadata(fmt.Sprint("host ", host)))
 			if !errors.Is(err, context.Canceled) {
 				log.Fatal(err)
 			}

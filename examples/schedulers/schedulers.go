@@ -25,7 +25,7 @@ func RunDaily(ctx context.Context, locker *redislock.Locker, report Job) error {
 	if err != nil {
 		return err
 	}
-	return schedule.Run(ctx, locker, "report", ticks, 30*time.Second, report)
+	return schedule.Run(ctx, locker, "report", schedule.CatchUp(ticks, 2*time.Hour), 30*time.Second, report)
 }
 
 // RunByHand runs report now. It waits for a scheduled run, and neither reads nor

@@ -3,6 +3,7 @@ package schedulers
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -119,6 +120,28 @@ func TestTicksThroughUnusualDaylightSaving(t *testing.T) {
 				require.ErrorIs(t, err, context.Canceled)
 				require.Equal(t, c.want, got)
 			})
+		})
+	}
+}
+
+func TestCatchUpThroughUnusualDaylightSaving(t *testing.T) {
+	for _, c := range []struct {
+		expression string
+		within     time.Duration
+		want       []string // in Berlin, where it is an hour earlier than in Cairo
+	}{
+		{"CRON_TZ=Africa/Cairo 0 9 * * SUN-THU", day, nil},
+		{"CRON_TZ=Africa/Cairo 0 9 * * FRI", day, []string{"Apr 30 08:00 CEST"}},
+		{"CRON_TZ=Pacific/Apia 0 9 * * FRI", math.MaxInt64, []string{"Apr 29 22:00 CEST"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(time.Until(time.Date(2027, time.April, 30, 15, 30, 0, 0, time.UTC))) // a Friday without a midnight in Cairo
+			r, j := redislocktest.New(t), new(journal)
+			ticks, err := cron.ParseStandard(c.expression)
+			require.NoError(t, err)
+			go schedule.Run(t.Context(), r.Locker(), "report", schedule.CatchUp(ticks, c.within), time.Minute, j.job)
+			time.Sleep(time.Minute)
+			require.Equal(t, c.want, j.read(), c.expression)
 		})
 	}
 }
