@@ -77,7 +77,8 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 // error that lead returned during a valid term, joined with ctx.Err() if ctx
 // has ended.
 //
-// Run panics if lead is nil.
+// Run panics if lead is nil. It passes a panic of lead on, and the next
+// candidate takes over, so a panic that repeats ends all candidates in turn.
 func (e *Election) Run(ctx context.Context, lead func(ctx context.Context, term int64) error) error {
 	if lead == nil {
 		panic("leader: Run(nil): a function is needed")

@@ -3,6 +3,10 @@ package docs
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,11 +21,26 @@ import (
 
 // docs/scheduling.md quotes the functions below and those in examples/schedulers.
 
-func runCleanup(ctx context.Context, locker *redislock.Locker, clean func(ctx context.Context, before time.Time) error) error {
-	return schedule.Run(ctx, locker, "cleanup", schedule.Every(5*time.Minute), 30*time.Second,
-		func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
-			return clean(ctx, tick.Add(-24*time.Hour))
-		})
+func runCleanup(ctx context.Context, locker *redislock.Locker, host string, clean func(ctx context.Context, before time.Time) error) error {
+	daily := schedule.CatchUp(schedule.Every(24*time.Hour), 6*time.Hour)
+	job := func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
+		return clean(ctx, tick.Add(-7*24*time.Hour))
+	}
+	return schedule.Run(ctx, locker, "cleanup", daily, 30*time.Second, job,
+		redislock.WithMaxHold(time.Hour), redislock.WithMetadata(host))
+}
+
+type Job = func(ctx context.Context, tick time.Time, lock *redislock.Lock) error
+
+func recovering(job Job) Job {
+	return func(ctx context.Context, tick time.Time, lock *redislock.Lock) (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			}
+		}()
+		return job(ctx, tick, lock)
+	}
 }
 
 func sendDigest(ctx context.Context, locker *redislock.Locker, send func(context.Context) error) (ran bool, err error) {
@@ -38,14 +57,53 @@ func runIndexer(ctx context.Context, locker *redislock.Locker, host string, inde
 
 func TestRecipeScheduledJob(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-		ctx, cancel := context.WithTimeout(t.Context(), 11*time.Minute)
+		time.Sleep(5 * time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 		defer cancel()
 		var cutoffs []string
-		require.Equal(t, context.DeadlineExceeded, runCleanup(ctx, r.Locker(), func(_ context.Context, before time.Time) error {
+		require.Equal(t, context.DeadlineExceeded, runCleanup(ctx, r.Locker(), "host-1", func(_ context.Context, before time.Time) error {
 			cutoffs = append(cutoffs, before.UTC().Format(time.DateTime))
 			return nil
 		}))
-		require.Equal(t, []string{"1999-12-31 00:05:00", "1999-12-31 00:10:00"}, cutoffs)
+		require.Equal(t, []string{"1999-12-25 00:00:00", "1999-12-26 00:00:00"}, cutoffs)
+	})
+}
+
+func TestRecipeHungJobIsTakenOver(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		began, canceled := time.Now(), make(chan error, 1)
+		go runCleanup(t.Context(), r.Locker(), "host-1", func(ctx context.Context, _ time.Time) error {
+			<-ctx.Done()
+			canceled <- context.Cause(ctx)
+			return ctx.Err()
+		})
+		time.Sleep(time.Minute)
+		info, err := r.Locker().Inspect(t.Context(), "cleanup")
+		require.NoError(t, err)
+		require.Equal(t, "host-1", info.Metadata)
+
+		ctx, stop := context.WithTimeout(t.Context(), 2*time.Hour)
+		defer stop()
+		require.Equal(t, context.Canceled, runCleanup(ctx, redislock.New(r.Client()), "host-2", func(context.Context, time.Time) error {
+			require.WithinRange(t, time.Now(), began.Add(time.Hour), began.Add(time.Hour+31*time.Second))
+			stop()
+			return nil
+		}))
+		require.ErrorIs(t, <-canceled, redislock.ErrLost)
+	})
+}
+
+func TestRecipeRecoveringJob(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, cancel := context.WithTimeout(t.Context(), 150*time.Second)
+		defer cancel()
+		var log strings.Builder
+		locker := redislock.New(r.Client(), redislock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		job := func(context.Context, time.Time, *redislock.Lock) error { panic("bad row") }
+		require.Equal(t, context.DeadlineExceeded, schedule.Run(ctx, locker, "report", schedule.Every(time.Minute), 30*time.Second, recovering(job)))
+		synctest.Wait()
+		require.Equal(t, 2, strings.Count(log.String(), "panic: bad row"))
+		require.Contains(t, log.String(), "scheduling_test.go")
 	})
 }
 
