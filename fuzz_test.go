@@ -96,7 +96,7 @@ func roundTrip(t *testing.T, m *miniredis.Miniredis, lk *Locker, prefix, name, m
 func infoOf(lock *Lock, metadata string, ttl time.Duration) Info {
 	return Info{
 		Name: lock.Name(), Held: true, Holders: 1, Token: lock.Token(), Metadata: metadata, TTL: ttl,
-		Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()),
+		Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()), HeldBy: []string{metadata},
 	}
 }
 
@@ -156,11 +156,11 @@ func FuzzValues(f *testing.F) {
 			require.Empty(t, info.Token)
 			return // the scripts report a summary in place of the value
 		}
-		holders := 1
+		heldBy := []string{v.Metadata}
 		if v.Marker == protocol.KeptMarker || v.Marker == protocol.RollMarker {
-			holders = 0
+			heldBy = nil
 		}
-		require.Equal(t, Info{Name: name, Held: true, Holders: holders, Token: v.Token, Metadata: v.Metadata, TTL: time.Minute, Kept: v.Marker == protocol.KeptMarker, Revoked: v.Marker == protocol.RevokedMarker}, info)
+		require.Equal(t, Info{Name: name, Held: true, Holders: len(heldBy), HeldBy: heldBy, Token: v.Token, Metadata: v.Metadata, TTL: time.Minute, Kept: v.Marker == protocol.KeptMarker, Revoked: v.Marker == protocol.RevokedMarker}, info)
 
 		if v.Marker != protocol.RollMarker { // a finished re-registration would grant the lock
 			_, err = lk.TryAcquire(ctx, name, time.Hour)
@@ -264,7 +264,7 @@ func fuzzRedis(f *testing.F) (*miniredis.Miniredis, *redis.Client) {
 // FuzzHolder checks that any reply yields a short, one-line description of the
 // holder, and that a name is reported as held exactly if its key exists.
 func FuzzHolder(f *testing.F) {
-	for _, reply := range []string{"", "7 3", "0 5 7 1 3 kept: a\nb", "0 -1 7 0 0 ", "0 -3 7 0 0 ", "-2 0 0 0 0 ", "5 7 7 0 3 a b"} {
+	for _, reply := range []string{"", "7 3", "0 5 7 1 3 kept: a\nb", "0 -1 7 0 0 ", "0 -3 7 0 0 ", "-2 0 0 0 0 0 ", "5 7 7 0 0 3 a b"} {
 		f.Add(reply)
 	}
 	f.Fuzz(func(t *testing.T, reply string) {

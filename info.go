@@ -1,8 +1,10 @@
 package redislock
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,6 +56,14 @@ type Info struct {
 	// Holders is the number of holders, including revoked ones. It is 1 for an
 	// exclusive lock, and 0 if the name is free or taken without a holder.
 	Holders int
+	// HeldBy holds the metadata of those holders in the order in which they got
+	// the lock, with "" for one that has none. It is limited like Queue, to the
+	// holders with the longest leases. It is nil in [Error.Holder]. A user whose
+	// ACL does not cover shared locks sees a single "" for them.
+	//
+	// On a quorum, it has the shared holders that a majority reports, or that
+	// would have a majority with the servers that did not answer.
+	HeldBy []string
 }
 
 func newInfo(r protocol.InspectReply, name string) Info {
@@ -64,6 +74,13 @@ func newInfo(r protocol.InspectReply, name string) Info {
 	v := protocol.ParseValue(r.Value)
 	info.setHolder(v, r.TTL())
 	info.Token = v.Token
+	byFence := func(a, b protocol.Sharer) int { return cmp.Compare(a.Fence, b.Fence) }
+	for _, s := range slices.SortedStableFunc(slices.Values(r.Sharers), byFence) {
+		info.HeldBy = append(info.HeldBy, s.Metadata)
+	}
+	if info.HeldBy == nil && info.Holders > 0 {
+		info.HeldBy = []string{info.Metadata}
+	}
 	if r.Granted > 0 && (info.Shared || isUUID(v.LastToken())) {
 		info.Since = time.UnixMicro(r.Granted)
 	}

@@ -1,7 +1,9 @@
 package protocol
 
 import (
+	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redislock/redislock/internal/transport"
@@ -36,20 +38,70 @@ type InspectReply struct {
 	Granted int64 // the holder's fence, or the first one of a shared lock
 	Queue   int64 // number of tickets
 	Value   string
+	Sharers []Sharer // the shared holders with the longest leases, longest first
 	Waiting []string // metadata of the first tickets
+}
+
+// A Sharer is a holder of a shared lock.
+type Sharer struct {
+	ID       string // the start of its token
+	Fence    int64
+	Metadata string
 }
 
 // ParseInspect parses the reply of inspect.lua.
 func ParseInspect(reply string) (InspectReply, error) {
-	var n [4]int64
+	var n [5]int64
 	rest, err := leading(reply, n[:])
 	texts, ok := counted(rest)
-	if err != nil || !ok || len(texts) == 0 {
+	listed := n[4]
+	if err != nil || !ok || listed < 0 || listed >= int64(len(texts)) {
 		return InspectReply{}, transport.Unexpected(reply)
 	}
 	r := InspectReply{Left: n[0], Fence: n[1], Granted: n[2], Queue: n[3], Value: texts[0]}
-	r.Waiting = append(r.Waiting, texts[1:]...) // nil if there are none
+	for _, text := range texts[1 : 1+listed] {
+		id, record, _ := strings.Cut(text, " ")
+		var fence [1]int64
+		metadata, err := leading(record, fence[:])
+		if err != nil {
+			return InspectReply{}, transport.Unexpected(reply)
+		}
+		r.Sharers = append(r.Sharers, Sharer{ID: id, Fence: fence[0], Metadata: metadata})
+	}
+	r.Waiting = append(r.Waiting, texts[1+listed:]...) // nil if there are none
 	return r, nil
+}
+
+// ListsAllSharers reports whether Sharers has every holder of a shared lock.
+func (r InspectReply) ListsAllSharers() bool {
+	holders, _ := ParseValue(r.Value).Shared()
+	return holders > 0 && holders == len(r.Sharers)
+}
+
+// The limits of each list in a reply, as in inspect.lua.
+const (
+	maxListed      = 100
+	maxListedBytes = 64 << 10
+)
+
+// WithSharers returns the state of a shared lock with other holders, of which
+// there must be at least one.
+func (r InspectReply) WithSharers(all []Sharer) InspectReply {
+	v := ParseValue(r.Value)
+	_, longest := v.Shared()
+	r.Value = fmt.Sprintf("%s%d:%d %s", SharedMarker, len(all), longest.Milliseconds(), all[0].Metadata)
+	if v.Marker == RevokedMarker {
+		r.Value = RevokedMarker + r.Value
+	}
+	r.Sharers = nil
+	room := maxListedBytes
+	for _, s := range all[:min(len(all), maxListed)] {
+		if room -= len(s.Metadata); room < 0 {
+			break
+		}
+		r.Sharers = append(r.Sharers, s)
+	}
+	return r
 }
 
 // TTL returns the remaining lease, or -1 if there is none.

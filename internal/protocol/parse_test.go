@@ -3,6 +3,7 @@ package protocol
 import (
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,10 +16,24 @@ import (
 
 func TestParseInspect(t *testing.T) {
 	checkParser(t, ParseInspect, map[string]InspectReply{
-		"-2 0 0 0 0 ":                    {Left: -2},
-		"5 7 7 0 3 a b":                  {Left: 5, Fence: 7, Granted: 7, Value: "a b"},
-		"-1 7 7 3 1 x 0  3 0 1 0  2 \n ": {Left: -1, Fence: 7, Granted: 7, Queue: 3, Value: "x", Waiting: []string{"", "0 1", "", "\n "}},
-	}, "", "1", "1 2 2 3", "1 2 2 3 4", "1 2 2 3 4 abc", "1 2 2 3 -1 a", "a 2 2 3 1 x", "1 2 2 3 1 xy", "1 2 2 3 x")
+		"-2 0 0 0 0 0 ":                    {Left: -2},
+		"5 7 7 0 0 3 a b":                  {Left: 5, Fence: 7, Granted: 7, Value: "a b"},
+		"-1 7 7 3 0 1 x 0  3 0 1 0  2 \n ": {Left: -1, Fence: 7, Granted: 7, Queue: 3, Value: "x", Waiting: []string{"", "0 1", "", "\n "}},
+		"5 8 7 1 2 1 x 4 a 8  8 b 7  c d 1 w": {
+			Left: 5, Fence: 8, Granted: 7, Queue: 1, Value: "x", Sharers: []Sharer{{"a", 8, ""}, {"b", 7, " c d"}}, Waiting: []string{"w"},
+		},
+	}, "", "1", "1 2 2 3 0", "1 2 2 3 0 4", "1 2 2 3 0 4 abc", "1 2 2 3 0 -1 a", "a 2 2 3 0 1 x", "1 2 2 3 0 1 xy", "1 2 2 3 0 x",
+		"1 2 2 3 1 1 x", "1 2 2 3 -1 1 x", "1 2 2 3 1 1 x 1 a", "1 2 2 3 1 1 x 3 a b")
+}
+
+func TestWithSharersKeepsLimits(t *testing.T) {
+	revoked := InspectReply{Value: "revoked:shared:1:500 gone"}
+	for metadata, listed := range map[string]int{"m": 100, strings.Repeat("m", 20<<10): 3} {
+		r := revoked.WithSharers(slices.Repeat([]Sharer{{Metadata: metadata}}, 150))
+		require.Equal(t, "revoked:shared:150:500 "+metadata, r.Value)
+		require.Len(t, r.Sharers, listed)
+		require.False(t, r.ListsAllSharers())
+	}
 }
 
 func TestParseValue(t *testing.T) {
@@ -183,7 +198,7 @@ func TestIntegerReply(t *testing.T) {
 // FuzzReplies checks that only well-formed replies count as success, and that
 // parsing never lengthens a lease.
 func FuzzReplies(f *testing.F) {
-	for _, reply := range []string{"", "0", "1", "1 0", "done", "7 3", "0 1 ", "1 1 5", "1 2 5 9", "9 0", "5 7", "0 -1 5 1", "-2 0 0 ", "9223372036854775808 1", "t 0 0", "0 5 7 1 3 kept: a\nb", "0 -1 7 0 0 ", "1 2 5 7 3  pod 7", "0 -3 7 0 0 ", "1 1 5 7", "2 3 9223372036854775807 7 3 x", "60000 7 2 5 tok m 0  1 a", "1 1 0 0", "1 1 0 0 5"} {
+	for _, reply := range []string{"", "0", "1", "1 0", "done", "7 3", "0 1 ", "1 1 5", "1 2 5 9", "9 0", "5 7", "0 -1 5 1", "-2 0 0 ", "9223372036854775808 1", "t 0 0", "0 5 7 1 3 kept: a\nb", "0 -1 7 0 0 ", "1 2 5 7 3  pod 7", "0 -3 7 0 0 ", "1 1 5 7", "2 3 9223372036854775807 7 3 x", "60000 7 7 2 0 5 tok m 0  1 a", "5 8 7 0 1 1 x 5 a 8 m", "1 1 0 0", "1 1 0 0 5"} {
 		f.Add(reply)
 	}
 	f.Fuzz(func(t *testing.T, reply string) {
@@ -204,6 +219,9 @@ func FuzzReplies(f *testing.F) {
 		i, _ := ParseInspect(reply)
 		requireLeft(t, reply, i.TTL())
 		require.LessOrEqual(t, len(i.Value)+len(strings.Join(i.Waiting, "")), len(reply))
+		for _, s := range i.Sharers {
+			require.Contains(t, reply, s.Metadata)
+		}
 		_, _ = ParseDone(reply)
 		require.Less(t, len(transport.Unexpected(reply).Error()), 300)
 	})

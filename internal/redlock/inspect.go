@@ -72,6 +72,35 @@ func (s *survey) holder() (protocol.InspectReply, bool) {
 	return protocol.InspectReply{Left: leftFree, Fence: s.fence}, false
 }
 
+// sharers returns the holders of the shared lock h that a majority may have,
+// and reports whether the nodes that have not answered can no longer change
+// that. One node's list will not do: it lacks a reader that came while the node
+// was down, and has one whose release it missed.
+//
+// It returns none if a node has cut its list short, since that proves nothing.
+func (s *survey) sharers(h protocol.InspectReply) (all []protocol.Sharer, settled bool) {
+	votes, fences := make(map[string]int), make(map[string]int64)
+	for _, r := range s.held[s.identity(h.Value)] {
+		if !r.ListsAllSharers() {
+			return nil, true
+		}
+		for _, sharer := range r.Sharers {
+			if votes[sharer.ID]++; votes[sharer.ID] == 1 {
+				all = append(all, sharer)
+			}
+			fences[sharer.ID] = max(fences[sharer.ID], sharer.Fence)
+		}
+	}
+	majority, unknown := s.quorum.majority(), len(s.quorum.nodes)-s.yes
+	all = slices.DeleteFunc(all, func(h protocol.Sharer) bool { return votes[h.ID]+unknown < majority })
+	settled = true
+	for i, sharer := range all {
+		all[i].Fence = fences[sharer.ID]
+		settled = settled && votes[sharer.ID] >= majority
+	}
+	return all, settled
+}
+
 // Inspect returns the state that a majority agrees on.
 func (q *Quorum) Inspect(ctx context.Context, a protocol.Inspection) (protocol.InspectReply, error) {
 	return q.inspect(ctx, a, false)
@@ -89,9 +118,13 @@ func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal boo
 		if s.count(wait, s.conclusive); !s.conclusive() {
 			return undecided(ctx, s.round)
 		}
-		if reply, _ = s.holder(); removal && isShared(reply.Value) {
+		reply, _ = s.holder()
+		if _, settled := s.sharers(reply); !settled || removal && isShared(reply.Value) {
 			s.count(wait, s.exhausted)
 			reply, _ = s.holder()
+		}
+		if all, _ := s.sharers(reply); len(all) > 0 {
+			reply = reply.WithSharers(all)
 		}
 		return nil
 	})

@@ -36,7 +36,7 @@ func TestInspectReportsServerState(t *testing.T) {
 		require.Equal(t, redislock.Info{Name: "a", Fence: lock.Fence()}, inspect(), "the fence outlives the lock")
 
 		require.NoError(t, r.Set("lock:a", "foreign"))
-		require.Equal(t, redislock.Info{Name: "a", Held: true, Holders: 1, Token: "foreign", TTL: -1, Fence: lock.Fence()}, inspect(), "a foreign lock without an expiry")
+		require.Equal(t, redislock.Info{Name: "a", Held: true, Holders: 1, HeldBy: []string{""}, Token: "foreign", TTL: -1, Fence: lock.Fence()}, inspect(), "a foreign lock without an expiry")
 
 		require.NoError(t, r.Set("lock:a", ""))
 		require.True(t, inspect().Held)

@@ -130,7 +130,7 @@ func requireFailure(t *testing.T, err error, op, key string, causes ...error) {
 func infoOf(lock *redislock.Lock, metadata string, ttl time.Duration) redislock.Info {
 	return redislock.Info{
 		Name: lock.Name(), Held: true, Holders: 1, Token: lock.Token(), Metadata: metadata, TTL: ttl,
-		Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()),
+		Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()), HeldBy: []string{metadata},
 	}
 }
 
@@ -140,7 +140,7 @@ func infoOfMarker(lock *redislock.Lock, value string, ttl time.Duration) redislo
 	info := infoOf(lock, metadata, ttl)
 	info.Token, info.Kept, info.Revoked = "", strings.HasPrefix(value, keptMarker), strings.HasPrefix(value, revokedMarker)
 	if !info.Revoked {
-		info.Holders = 0
+		info.Holders, info.HeldBy = 0, nil
 	}
 	return info
 }

@@ -45,7 +45,7 @@ func TestQuorumInspectReportsEmptyForeignValue(t *testing.T) {
 		}
 		info, err := q.Inspect(t.Context(), "a")
 		require.NoError(t, err)
-		require.Equal(t, redislock.Info{Name: "a", Held: true, Holders: 1, TTL: -1}, info, "as on one server")
+		require.Equal(t, redislock.Info{Name: "a", Held: true, Holders: 1, HeldBy: []string{""}, TTL: -1}, info, "as on one server")
 	})
 }
 

@@ -47,7 +47,7 @@ func TestSharedHoldersAreIndependent(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, redislock.Info{
 			Name: "a", Held: true, Shared: true, Holders: 2, Metadata: "pod 7", TTL: time.Minute,
-			Fence: long.Fence(), Since: time.UnixMicro(short.Fence()),
+			Fence: long.Fence(), Since: time.UnixMicro(short.Fence()), HeldBy: []string{"", "pod 7"},
 		}, info)
 		var listed []redislock.Info
 		for info, err := range lk.List(ctx, "") {

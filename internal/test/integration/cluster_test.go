@@ -208,7 +208,7 @@ func (c *clusterRig) everyMethod(t *testing.T) {
 		info, err := lk.Inspect(ctx, name)
 		require.NoError(t, err)
 		assert.Equal(t, redislock.Info{
-			Name: name, Held: true, Holders: 1, Token: lock.Token(), Metadata: "me", TTL: info.TTL, Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()),
+			Name: name, Held: true, Holders: 1, HeldBy: []string{"me"}, Token: lock.Token(), Metadata: "me", TTL: info.TTL, Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()),
 		}, info, i)
 		adopted, err := c.locker(t).Resume(ctx, name, lock.Token(), time.Minute)
 		require.NoError(t, err)
