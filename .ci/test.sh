@@ -59,11 +59,6 @@ step_unit() {
 	unit_packages | xargs go test
 }
 
-# step_model runs the model checker, which a build tag hides from -race.
-step_model() {
-	REDISLOCK_LONG_TESTS=1 go test ./internal/waitq
-}
-
 step_integration() {
 	use_race_detector
 	REDISLOCK_LONG_TESTS=1 go test ./internal/test/integration

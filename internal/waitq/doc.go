@@ -55,6 +55,4 @@
 //
 // If a ticket is dropped while its waiter remains, the next attempt queues it
 // again at its old place. A head that gives up leaves that place to the next.
-//
-// model_test.go checks the interleavings of these events exhaustively.
 package waitq

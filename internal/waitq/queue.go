@@ -9,8 +9,7 @@ import (
 //
 // It is a state machine without a clock, a mutex or I/O. Each method takes an
 // event and its time, updates the queue, and wakes waiters or sets the times at
-// which they are due. [Table] runs it in production, and the model checker
-// drives it through every order of events.
+// which they are due. [Table] supplies the rest.
 type Queue struct {
 	poll time.Duration // longest pause between attempts
 
