@@ -139,8 +139,7 @@ func (q *Queue) unqueued(w *Waiter, remaining time.Duration, now time.Time) {
 	}
 	d := q.leasePause(w, remaining, now)
 	if q.yields(now) {
-		half, _ := q.halfTime(w, now)
-		d = min(d, max(half.Sub(w.joined)/yieldPolls, transport.MinBackoff))
+		d = min(d, max(q.halfTime(w, now).Sub(w.joined)/yieldPolls, transport.MinBackoff))
 	} else if q.inbox != nil {
 		q.polling = cmp.Or(q.polling, now)
 	}

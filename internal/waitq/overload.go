@@ -6,45 +6,70 @@ import (
 )
 
 const (
-	// overloadStrikes is how many strikes make a name overloaded.
+	// overloadStrikes is how many strikes begin an overload.
 	overloadStrikes = 3
-	// minCalm is the least time without a strike that ends an overload.
-	minCalm = 10 * time.Second
-	// leavingTrips is for how many round trips a new head should stay. Each
-	// head that leaves costs Redis an attempt and a withdrawal.
-	leavingTrips = 8
+	// calmGrants is how many grants in a row cancel the strikes before them.
+	calmGrants = 10
+	// minPeriod is the least time for which a strike counts and an overload lasts.
+	minPeriod = 10 * time.Second
 )
 
-// load applies rule 2 to one name. A call that runs out of time is a strike,
-// if the lock has moved since the last one.
+// load applies rule 2 to one name. The oldest call running out of time is a
+// strike, if the lock has moved since the last one.
+//
+// An overload lasts for a fixed time. In a worker pool, the calls that it passes
+// over time out, and would renew it for good. So only a call that has joined
+// after its end, and waited in plain order, can begin the next one.
 type load struct {
 	strikes int
 	until   time.Time // when the strikes are forgotten
+	ends    time.Time // when the last overload ends
 	stuck   bool      // the lock has not moved since the last strike
+	grants  int       // to local calls in plain order, since the last strike
 	fence   int64     // the highest that Redis has reported for a holder
 
-	// patience is the age at which the last call was canceled. It reveals a
-	// timeout that no context states, such as that of an HTTP client.
+	// limit is the greatest age at which a call has missed. The misses of
+	// impatient calls say nothing about calls that can wait longer.
+	limit time.Duration
+	// patience is the greatest age at which one was canceled. It reveals a timeout
+	// that no context states, such as that of an HTTP client.
 	patience time.Duration
 }
 
-func (l *load) overloaded(now time.Time) bool {
-	return l.strikes >= overloadStrikes && now.Before(l.until)
-}
+// overloadedFor reports whether w has waited during an overload.
+func (l *load) overloadedFor(w *Waiter) bool { return w.joined.Before(l.ends) }
 
 // missed records that w has run out of time.
 func (l *load) missed(w *Waiter, now time.Time) {
-	if !now.Before(l.until) {
-		*l = load{fence: l.fence}
-	}
 	age := now.Sub(w.joined)
-	if !w.expired(now) {
-		l.patience = age
+	if !l.overloadedFor(w) {
+		l.strike(max(minPeriod, 2*age), now)
 	}
-	if !l.stuck {
-		l.strikes, l.until, l.stuck = l.strikes+1, now.Add(max(minCalm, 2*age)), true
+	l.limit = max(l.limit, age)
+	if !w.expired(now) {
+		l.patience = max(l.patience, age)
 	}
 }
+
+// strike counts a miss in plain order for the given period. The strikes outlast
+// an overload, so one more is enough if the load has not changed. In a large
+// fleet, each process would otherwise take seconds to collect them again.
+func (l *load) strike(period time.Duration, now time.Time) {
+	if !now.Before(l.until) || l.grants >= calmGrants {
+		*l = load{fence: l.fence}
+	}
+	if l.stuck {
+		return
+	}
+	l.strikes, l.until, l.stuck, l.grants = l.strikes+1, now.Add(period), true, 0
+	if l.strikes >= overloadStrikes {
+		l.ends, l.until = l.until, l.until.Add(period)
+	}
+}
+
+// longestLimit returns the longest limit that the misses speak for. Calls with
+// the same timeout reach the queue with slightly different times left.
+func (l *load) longestLimit() time.Duration { return l.limit + l.limit/8 }
 
 // A stall is a time in which the lock was not seen to move. The calls that pile
 // up behind one slow holder are short of time even after it has left, and their
@@ -93,17 +118,22 @@ func (q *Queue) recordExit(w *Waiter, now time.Time) {
 	if !w.served && !w.asked.IsZero() { // Redis is at least this slow
 		q.roundTrip = max(q.roundTrip, now.Sub(w.asked))
 	}
-	q.gaveUp = q.gaveUp || !w.served && (w.expired(now) || w.canceled())
+	timedOut := !w.served && (w.expired(now) || w.canceled())
+	if w == q.head {
+		q.headGaveUp = timedOut
+	}
 	// A miss needs no refusal. If Redis is slow, calls can pile up for a
 	// semaphore that is never full.
 	counts := !q.stall.excuses(w, now)
 	switch {
 	case w.served:
 		w.began, w.watched = now, counts && q.contended && w.RunsFunc && w.Done != nil
+		if !q.load.overloadedFor(w) {
+			q.load.grants++
+		}
 		q.recordMove(now, now)
-	case !counts:
-	case w.expired(now), w.canceled() && (w == q.waiters.first || q.load.overloaded(now)):
-		q.load.missed(w, now) // a timeout would cancel the oldest first
+	case timedOut && counts && (w == q.waiters.first || q.load.overloadedFor(w)):
+		q.load.missed(w, now)
 	}
 }
 
@@ -114,85 +144,6 @@ func (q *Queue) recordFinish(w *Waiter, now time.Time) {
 	if w.canceled() && w.began.Sub(w.joined) >= now.Sub(w.began) {
 		q.load.missed(w, now)
 	}
-}
-
-// end returns when w is expected to give up, or zero for never. A call without
-// a deadline shares the timeout of those that were canceled, unless it is still
-// waiting long after them.
-func (q *Queue) end(w *Waiter, now time.Time) time.Time {
-	if p := q.load.patience; w.Deadline.IsZero() && w.Done != nil && now.Sub(w.joined) < 2*p {
-		return w.joined.Add(p)
-	}
-	return w.Deadline
-}
-
-// halfTime returns when w will have used half of its time. It reports false if
-// rule 3 does not apply to w.
-func (q *Queue) halfTime(w *Waiter, now time.Time) (time.Time, bool) {
-	if !q.load.overloaded(now) {
-		return time.Time{}, false
-	}
-	end := q.end(w, now)
-	return w.joined.Add(end.Sub(w.joined) / 2), !end.IsZero()
-}
-
-// late reports whether w has used half of its time under overload.
-func (q *Queue) late(w *Waiter, now time.Time) bool {
-	half, ok := q.halfTime(w, now)
-	return ok && !now.Before(half)
-}
-
-// leaving reports whether w will give up before Redis could serve it. When
-// calls time out in quick succession, each head would leave before its reply
-// came, and their attempts and withdrawals would slow Redis down further.
-func (q *Queue) leaving(w *Waiter, now time.Time) bool {
-	return q.gaveUp && q.end(w, now).Sub(now).Abs() < leavingTrips*q.roundTrip
-}
-
-// choose returns the waiter that should be the head, or nil if all are
-// canceled. That is the oldest that is not leaving, or under overload the one
-// with the most time left. A call without an end is never passed over, and
-// passes only calls that are late.
-func (q *Queue) choose(now time.Time) (best *Waiter) {
-	overloaded := q.load.overloaded(now)
-	var bestEnd time.Time
-	for w := q.waiters.first; w != nil; w = w.next {
-		switch end := q.end(w, now); {
-		case w.canceled():
-		case !overloaded && q.leaving(w, now):
-			best = w
-		case !overloaded || end.IsZero():
-			if !overloaded || best == nil || q.late(best, now) {
-				return w
-			}
-			return best
-		case end.After(bestEnd):
-			best, bestEnd = w, end
-		}
-	}
-	return best
-}
-
-// replaceHead makes the best waiter the head, which inherits the place in
-// Redis.
-func (q *Queue) replaceHead(now time.Time) {
-	old, best := q.head, q.choose(now)
-	if best == old {
-		return
-	}
-	if old.registered.none() && !old.urgent {
-		old.park()
-	} else {
-		q.retryNow(old, now) // to withdraw its ticket
-	}
-	q.promote(best, now)
-}
-
-// yields reports whether the head lets other processes go first, because a turn
-// would probably be wasted on it and on every waiter behind it. It then has no
-// ticket, and so gets the lock only if no other process waits.
-func (q *Queue) yields(now time.Time) bool {
-	return !q.head.WaitOnly && q.late(q.head, now) && q.late(q.waiters.last, now)
 }
 
 // maxLoads is for how many names without a queue a Table remembers strikes.

@@ -1,6 +1,8 @@
 package waitq
 
 import (
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -17,8 +19,19 @@ func (q *testQueue) addUntil(d time.Duration) *Waiter {
 	return w
 }
 
-func (q *testQueue) miss()  { q.remove(q.addUntil(0), Exit{Own: true}) }
+// missedLimit is the limit of the calls that miss.
+const missedLimit = 10 * time.Second
+
+// miss adds a waiter that has just run out of time, and removes it.
+func (q *testQueue) miss() {
+	w := q.addUntil(0)
+	w.joined = q.now.Add(-missedLimit)
+	q.remove(w, Exit{Own: true})
+}
+
 func (q *testQueue) serve() { q.remove(q.add("holder"), Exit{Held: true}) }
+
+func (q *testQueue) overloaded() bool { return q.load.overloadedFor(&Waiter{joined: q.now}) }
 
 // queueWithStrikes returns a held queue in which n waiters have timed out.
 func queueWithStrikes(n int) *testQueue {
@@ -45,6 +58,7 @@ func TestHandoffChoosesSuccessor(t *testing.T) {
 		"no end is never passed over":       {overloadStrikes, []time.Duration{never, time.Hour, never}, 0},
 		"no end passes a late call":         {overloadStrikes, []time.Duration{2 * s, never, time.Hour}, 1},
 		"no end does not pass a timely one": {overloadStrikes, []time.Duration{3 * s, never}, 0},
+		"longer limits keep their order":    {overloadStrikes, []time.Duration{2 * s, time.Minute, time.Hour}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			q := queueWithStrikes(c.strikes)
@@ -67,18 +81,39 @@ func TestMissesWithoutGrantsAreNoOverload(t *testing.T) {
 	for range 100 {
 		q.miss()
 	}
-	require.False(t, q.load.overloaded(q.now))
+	require.False(t, q.overloaded())
 }
 
 func TestMissesBehindChangingHoldersAreOverload(t *testing.T) {
 	for step, want := range []bool{false, true} {
 		q := newQueue()
-		head := q.add("head")
 		for i := range overloadStrikes {
-			q.attempt(head, answer{HolderKnown: true, Fence: int64(1 + i*step)})
-			q.miss()
+			w := q.addUntil(0)
+			q.attempt(w, answer{HolderKnown: true, Fence: int64(1 + i*step)})
+			q.remove(w, Exit{Own: true})
 		}
-		require.Equal(t, want, q.load.overloaded(q.now), "the fence grows by %d", step)
+		require.Equal(t, want, q.overloaded(), "the fence grows by %d", step)
+	}
+}
+
+func TestMissesBehindAPatientCallAreNoOverload(t *testing.T) {
+	q := queueWithStrikes(0)
+	q.add("patient")
+	for range 100 {
+		q.miss()
+		q.serve()
+	}
+	require.False(t, q.overloaded())
+}
+
+func TestRareMissesAreNoOverload(t *testing.T) {
+	q := queueWithStrikes(0)
+	for range 10 {
+		q.miss()
+		require.False(t, q.overloaded())
+		for range 50 {
+			q.serve()
+		}
 	}
 }
 
@@ -91,7 +126,7 @@ func TestMissesNeedNoRefusal(t *testing.T) {
 		q.miss()
 	}
 	require.False(t, q.contended)
-	require.True(t, q.load.overloaded(q.now))
+	require.True(t, q.overloaded())
 }
 
 func TestCancellationsDoNotShortenADeadline(t *testing.T) {
@@ -115,16 +150,77 @@ func TestBacklogOfASlowHolderIsNoOverload(t *testing.T) {
 		q.now = w.Deadline // the backlog drains no faster than it grew
 		q.remove(w, Exit{Held: i%2 == 0, Own: true})
 	}
-	require.False(t, q.load.overloaded(q.now))
+	require.False(t, q.overloaded())
 }
 
-func TestOverloadEnds(t *testing.T) {
+func TestOverloadDoesNotRenewItself(t *testing.T) {
 	q := queueWithStrikes(overloadStrikes)
-	require.True(t, q.load.overloaded(q.now.Add(minCalm-1)))
-	q.now = q.now.Add(minCalm)
-	require.False(t, q.load.overloaded(q.now))
+	for began := q.now; q.overloaded(); q.now = q.now.Add(time.Second) {
+		require.Less(t, q.now.Sub(began), 3*missedLimit)
+		q.miss()
+		q.serve()
+	}
+	for range 10 { // these calls were passed over before it ended
+		q.miss()
+		q.serve()
+	}
+	require.False(t, q.overloaded())
+}
+
+func TestOverloadReturnsIfPlainOrderStillFails(t *testing.T) {
+	q := queueWithStrikes(overloadStrikes)
+	for end := q.load.ends.Add(missedLimit); q.now.Before(end); q.now = q.now.Add(2 * time.Second) {
+		q.serve()
+	}
+	require.False(t, q.overloaded())
 	q.miss()
-	require.False(t, q.load.overloaded(q.now), "the count starts again")
+	require.True(t, q.overloaded())
+}
+
+// The search for the head resumes and stops early, which must not change its
+// result.
+func TestChoiceUnderOverloadMatchesFullSearch(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	q := queueWithStrikes(overloadStrikes)
+	var waiters []*Waiter
+	for range 5000 {
+		q.now = q.now.Add(time.Duration(random.Int64N(int64(10 * time.Millisecond))))
+		if len(waiters) < 50 && random.IntN(5) < 3 {
+			waiters = append(waiters, q.addUntil(time.Duration(random.Int64N(int64(missedLimit*5/4)))))
+		} else if len(waiters) > 0 {
+			i := random.IntN(len(waiters))
+			q.remove(waiters[i], Exit{Held: true})
+			waiters = slices.Delete(waiters, i, i+1)
+		}
+		var want *Waiter
+		for _, w := range waiters {
+			if !q.hurried(w, q.now) {
+				if want == nil || q.late(want, q.now) {
+					want = w
+				}
+				break
+			}
+			if want == nil || w.Deadline.After(want.Deadline) {
+				want = w
+			}
+		}
+		require.Same(t, want, q.choose(q.now))
+	}
+}
+
+func BenchmarkChooseUnderOverload(b *testing.B) {
+	for _, n := range []int{100, 10_000} {
+		b.Run(strconv.Itoa(n), func(b *testing.B) {
+			q := queueWithStrikes(overloadStrikes)
+			for range n {
+				q.now = q.now.Add(missedLimit / time.Duration(n))
+				q.addUntil(missedLimit)
+			}
+			for b.Loop() {
+				q.choose(q.now)
+			}
+		})
+	}
 }
 
 func TestLateHeadLeavesItsPlaceToANewerWaiter(t *testing.T) {

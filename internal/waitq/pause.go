@@ -21,8 +21,8 @@ const (
 // second. Under overload, it ends when w becomes late.
 func (q *Queue) longPause(w *Waiter, now time.Time) time.Duration {
 	d := jittered(min(max(minCheckPause, now.Sub(w.joined)), q.poll))
-	if half, ok := q.halfTime(w, now); ok && !w.WaitOnly && half.After(now) {
-		return min(d, half.Sub(now))
+	if q.hurried(w, now) && !q.late(w, now) && !w.WaitOnly {
+		return min(d, q.halfTime(w, now).Sub(now))
 	}
 	return d
 }

@@ -31,10 +31,11 @@ type Queue struct {
 	roundTrip    time.Duration // of the last request that got a reply
 	failures     failures
 
-	load   load
-	gaveUp bool      // a waiter has run out of time; see leaving
-	moved  time.Time // when the lock was last seen to have a new holder
-	stall  stall     // the longest that the oldest waiter has sat through
+	load       load
+	headGaveUp bool // the last head to leave had run out of time; see leaving
+	search     search
+	moved      time.Time // when the lock was last seen to have a new holder
+	stall      stall     // the longest that the oldest waiter has sat through
 }
 
 // empty reports whether the queue can be discarded.
@@ -97,6 +98,9 @@ func (q *Queue) leave(w *Waiter, e Exit, now time.Time) (late *Grant) {
 	}
 	w.gone, w.served = true, e.Held || late != nil
 	q.recordExit(w, now)
+	if q.search.newest == w {
+		q.search.newest = w.prev
+	}
 	q.waiters.remove(w)
 	if w.served {
 		if w.Shared { // the next waiter may fit too, and must not wait for a handoff

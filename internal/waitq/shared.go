@@ -39,14 +39,14 @@ func (q *Queue) admitReaders(served *Waiter, now time.Time) {
 		q.placed = g.Anchor
 	}
 	for w := q.waiters.first; w != nil; w = w.next {
-		switch end := q.end(w, now); {
+		switch {
 		case w.isReader() && w.state == parked && q.shortOfTime(w, now): // passed over
 		case w.isReader() && w.state == parked:
 			w.arrival, w.admitted = g.Server-g.Anchor.Sub(w.joined).Microseconds(), !w.joined.After(q.placed)
 			q.retryNow(w, now)
 		case w.isReader(): // the last admission is still under way
 			return
-		case !q.load.overloaded(now) || end.IsZero() || end.After(q.end(served, now)):
+		case !q.hurried(w, now) || q.end(w, now).After(q.end(served, now)):
 			return
 		}
 	}
@@ -62,7 +62,7 @@ func (q *Queue) admitPermits(head *Waiter, holders int, now time.Time) {
 		q.retryNow(w, now)
 	}
 	// Under overload, the next best waiters are the older ones.
-	for w := head.prev; q.load.overloaded(now) && fits(w) && !q.shortOfTime(w, now); w = w.prev {
+	for w := head.prev; fits(w) && q.hurried(w, now) && !q.shortOfTime(w, now); w = w.prev {
 		if holders++; w.state == parked {
 			q.retryNow(w, now)
 		}

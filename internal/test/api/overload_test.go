@@ -331,11 +331,12 @@ func TestOverloadServesPatientCalls(t *testing.T) {
 	}
 }
 
-// overload makes lk run out of time for "a" repeatedly, between grants.
+// overload makes lk run out of time for "a" repeatedly, between grants. The
+// calls have a limit of one second.
 func (r *fakeRedis) overload(lk *redislock.Locker) {
 	for range 4 {
 		held := r.acquire("a", time.Minute)
-		_, err := lk.Acquire(r.T.Context(), "a", time.Minute, redislock.WithWait(100*time.Millisecond))
+		_, err := lk.Acquire(r.T.Context(), "a", time.Minute, redislock.WithWait(time.Second))
 		require.ErrorIs(r.T, err, redislock.ErrNotAcquired)
 		require.NoError(r.T, held.Release(r.T.Context()))
 		require.NoError(r.T, lk.WithLock(r.T.Context(), "a", time.Minute, func(context.Context, *redislock.Lock) error { return nil }))
