@@ -182,8 +182,8 @@ func (c *Cleaner) advance(a attempt, cleared bool, err error) {
 		t.MayExist = false
 		c.setPending(t, len(t.Calls) > 0)
 	}
-	if err == nil || transport.MaybeExecuted(err) {
-		t.OnWrite() // a mock of the client writes nothing
+	if cleared && !t.repeating {
+		t.giveUp, t.repeating = now.Add(RepeatPeriod), true
 	}
 	superseded := t.lastAttempt != a.call
 	if !superseded {

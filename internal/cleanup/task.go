@@ -2,7 +2,6 @@ package cleanup
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock/internal/deadline"
@@ -11,8 +10,8 @@ import (
 )
 
 const (
-	// RepeatPeriod is how long a task repeats its release once it has been
-	// sent. It exceeds every default timeout of go-redis.
+	// RepeatPeriod is how long a task repeats a release that has succeeded, in
+	// case an unanswered request runs late. It exceeds every default timeout of go-redis.
 	RepeatPeriod = 15 * time.Second
 	// AttemptTimeout is how long an attempt may take before it is repeated.
 	AttemptTimeout = time.Second
@@ -55,16 +54,12 @@ type Task struct {
 	lastAttempt *transport.Call // the last attempt, until it ends
 	pause       time.Duration   // before the next attempt
 	giveUp      time.Time
-	written     atomic.Bool // an attempt was sent since restart
-	repeating   bool        // giveUp is the end of the RepeatPeriod
-	pending     bool        // Drain waits for the task
+	repeating   bool // a release has run, and giveUp is the end of the RepeatPeriod
+	pending     bool // Drain waits for the task
 	done        bool
 }
 
-// OnWrite implements [transport.WriteHook].
-func (t *Task) OnWrite() { t.written.Store(true) }
-
-// restart begins a new series of attempts. Until one is sent, the task lasts for
+// restart begins a new series of attempts. Until one succeeds, the task lasts for
 // as long as the lock or ticket can, so that it outlives an outage.
 func (t *Task) restart(cfg *protocol.Config, now time.Time) {
 	lifetime := t.TTL
@@ -72,23 +67,16 @@ func (t *Task) restart(cfg *protocol.Config, now time.Time) {
 		lifetime = max(lifetime, cfg.QueueLifetime)
 	}
 	t.pause, t.giveUp, t.repeating = minPause, now.Add(lifetime+RepeatPeriod), false
-	t.written.Store(false)
 }
 
-// expired starts the RepeatPeriod if an attempt has been sent, and reports
-// whether the series is over.
-func (t *Task) expired(now time.Time) bool {
-	if !t.repeating && t.written.Load() {
-		t.giveUp, t.repeating = now.Add(RepeatPeriod), true
-	}
-	return !now.Before(t.giveUp)
-}
+// expired reports whether the series is over.
+func (t *Task) expired(now time.Time) bool { return !now.Before(t.giveUp) }
 
 // request returns the task's release. It carries no handoff, because the first
 // local waiter may have come and gone by the time it runs.
 func (t *Task) request(cfg *protocol.Config) transport.Request {
 	args := protocol.ReleaseArgs{Token: t.Token, Ticket: t.Ticket.Text(cfg.Prefix, &t.Keys, t.Token), Kept: t.Kept}
 	r := args.Request(cfg, AttemptTimeout, &t.Keys)
-	r.WriteHook, r.Background = t, true
+	r.Background = true
 	return r
 }
