@@ -135,6 +135,9 @@ func TakenBefore(t time.Time, r protocol.ReleaseReply, fence int64, shared bool)
 	}
 	const drift = 1000 // the server's clock may run fast by one part in this many
 	age := time.Duration(r.Server-later) * time.Microsecond
+	if r.Server%1000 == 0 { // the clock may count whole milliseconds, as Dragonfly's does
+		age -= 999 * time.Microsecond
+	}
 	return later > fence && age-age/drift > time.Since(t)
 }
 
