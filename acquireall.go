@@ -275,7 +275,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 			s.refusal = e.err
 		case overtime && ctx.Err() != nil && s.refusal != nil:
 			err = s.refusal // report contention, not an outage
-		case err == nil && (!s.replied || !transport.IsOutage(e.err)):
+		case err == nil && !s.outlasts(e.err):
 			err = e.err
 		}
 		refused = append(refused, i)
@@ -352,14 +352,18 @@ func (s *setAcquisition) acquireOne(ctx context.Context, e *setEntry) error {
 		opts := s.opts
 		opts.wait = max(0, opts.wait-time.Since(s.start))
 		e.lock, e.err = s.lk.acquire(ctx, e.name(), s.ttl, opts)
-		outage := e.err != nil && !errors.Is(e.err, ErrNotAcquired) && transport.IsOutage(e.err)
-		if !outage || !s.replied || ctx.Err() != nil || s.waitExpired() {
+		if e.err == nil || errors.Is(e.err, ErrNotAcquired) || !s.outlasts(e.err) || ctx.Err() != nil || s.waitExpired() {
 			return e.err
 		}
 		if !transport.Sleep(ctx, backoff.Next()) {
 			return e.giveUp(ctx)
 		}
 	}
+}
+
+// outlasts reports whether the call goes on after a request failed with err.
+func (s *setAcquisition) outlasts(err error) bool {
+	return s.replied && !transport.IsFinal(err) || transport.IsMoving(err)
 }
 
 func (s *setAcquisition) waitExpired() bool {

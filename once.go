@@ -28,11 +28,11 @@ import (
 // more than once. Every caller waits for the lock before it reads the record;
 // one that gives up, as with [WithWait], cannot take over.
 //
-// Once retries through an outage or a slot migration while it holds the lock,
-// for up to ttl or 5 seconds, whichever is longer. After the end of ctx, it
-// spends up to 5 seconds on recording the tick. If that fails, or too few
-// replicas acknowledge it under [WithReplicas], Once returns true and an error,
-// and the tick may run again.
+// For as long as it holds the lock, Once retries reading and writing the record
+// after any error that is not known to be final. After the end of ctx, it spends
+// up to 5 seconds on recording the tick. If that fails, or too few replicas
+// acknowledge it under [WithReplicas], Once returns true and an error, and the
+// tick may run again.
 //
 // The record is one key per name. It never expires or moves back, so a tick in
 // the future suppresses the job until then. A call that is skipped because of a
@@ -135,7 +135,7 @@ func (l *Lock) recordTick(ctx context.Context, tick protocol.Tick) error {
 // sendTick runs tick.lua and returns the record. Repeated and late requests are
 // harmless, since the record only grows and only for the holder.
 func (l *Lock) sendTick(ctx context.Context, a protocol.TickArgs) (protocol.Tick, error) {
-	giveUp := time.Now().Add(max(l.spec.TTL, finishLimit))
+	began, warned := time.Now(), false
 	var backoff transport.Backoff
 	for {
 		reply, err := l.lk.backend.Tick(ctx, a)
@@ -144,8 +144,11 @@ func (l *Lock) sendTick(ctx context.Context, a protocol.TickArgs) (protocol.Tick
 			return reply.Last, nil
 		case err == nil:
 			return 0, ErrNotHeld // the release finds out why, and reports it
-		case !transport.IsOutage(err), l.cause() != nil, time.Now().After(giveUp):
+		case transport.IsFinal(err), l.cause() != nil:
 			return 0, transport.WithContextError(ctx, err)
+		case !warned && time.Since(began) > finishLimit: // renewals may succeed meanwhile
+			warned = true
+			l.lk.log.Warn("redislock: waiting for the record of a tick", "key", l.spec.Keys.Lock, "error", err)
 		}
 		pause := min(backoff.Next(), max(l.term.Remaining()/4, time.Millisecond))
 		if !transport.Sleep(ctx, pause) {

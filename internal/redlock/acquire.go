@@ -68,7 +68,7 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	}
 	// With less than half a node timeout after the backoff, another attempt
 	// would blame healthy nodes.
-	r.Final = time.Until(op.tryUntil) < op.limit/2+transport.MinBackoff<<(op.tries-1)
+	r.Final = time.Until(op.tryUntil) < op.limit/2+transport.MinBackoff<<min(op.tries-1, transport.MaxAttempts-2)
 	return r, err
 }
 

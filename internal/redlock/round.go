@@ -132,7 +132,7 @@ func (r *round) failure() *Error {
 		if !transport.IsTransient(v.err) {
 			persistent++
 		}
-		if !transport.IsOutage(v.err) {
+		if transport.IsFinal(v.err) {
 			fatal++
 		}
 	}

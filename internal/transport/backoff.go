@@ -44,29 +44,25 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // error. It stops early on success, on an error that is not transient, when try
 // returns stop, or when ctx ends. It calls try at least once, even if ctx has
 // ended. The last attempt is unbatched if the error before it satisfies
-// [MaybeCollateral].
+// [MaybeCollateral]. Attempts that a [StalePool] explains are not counted.
 func Retry(ctx context.Context, try func(unbatched bool) (stop bool, err error)) error {
 	return RetryAfter(ctx, nil, try)
 }
 
 // RetryAfter is like Retry, but counts a non-nil err as a failed first attempt.
 func RetryAfter(ctx context.Context, err error, try func(unbatched bool) (stop bool, err error)) error {
-	first := 0
-	if err != nil {
-		first = 1
-	}
 	var b Backoff
-	for n := first; n < MaxAttempts; n++ {
-		if n > 0 {
-			if slept := Sleep(ctx, b.Next()); !slept {
-				break
+	var pool StalePool
+	for failed := 0; ; {
+		if err != nil && (ctx.Err() != nil || !pool.Explains(err)) {
+			if failed++; failed == MaxAttempts || !Sleep(ctx, b.Next()) {
+				return err
 			}
 		}
 		var stop bool
-		stop, err = try(n == MaxAttempts-1 && MaybeCollateral(err))
+		stop, err = try(failed == MaxAttempts-1 && MaybeCollateral(err))
 		if stop || err == nil || !IsTransient(err) {
-			break
+			return err
 		}
 	}
-	return err
 }

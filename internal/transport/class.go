@@ -22,12 +22,15 @@ const (
 	MayRunLater
 	// Transient: a prompt retry may succeed.
 	Transient
-	// Outage: a caller that is waiting or holding should keep trying.
+	// Outage: Redis is known not to serve for now.
 	Outage
 	// Permanent: the setup is wrong, and somebody has to correct it. An
 	// unfamiliar error is not permanent, since giving up by mistake costs more
 	// than retrying.
 	Permanent
+	// Unfamiliar: nothing says whether the failure will pass. Each server and
+	// version has its own words for an outage.
+	Unfamiliar
 	// Collateral: another request in the batch may be to blame, by making a hook
 	// reject the batch or the connection drop. Slow failures are left out,
 	// because retrying them one by one would delay other requests.
@@ -54,7 +57,7 @@ const (
 	// The server understood the request and did nothing.
 	refused Class = 0
 	// The reply proves nothing, since it may come from a proxy.
-	unfamiliar = MayHaveRun
+	unfamiliar = Unfamiliar | MayHaveRun
 )
 
 // replies classifies error replies by their state; see HasState. The codes are
@@ -134,7 +137,7 @@ func classOfReply(text string) Class {
 		}
 	}
 	if strings.Contains(text, "user_script") {
-		return refused // scripts check before they write, or roll back
+		return refused | Unfamiliar // scripts check before they write, or roll back
 	}
 	return unfamiliar
 }
@@ -177,6 +180,10 @@ func IsTransient(err error) bool { return Classify(err).Has(Transient) }
 // IsOutage reports whether err is of the class [Outage].
 func IsOutage(err error) bool { return Classify(err).Has(Outage) }
 
+// IsFinal reports whether err is known to outlast a wait. Whoever has something at
+// stake, such as a place in the queue or a finished tick, retries any other error.
+func IsFinal(err error) bool { return Classify(err)&(Outage|Unfamiliar) == 0 }
+
 // IsRejected reports whether the server or the client rejected the handshake,
 // for example because of a password or a certificate. Such an error is both
 // [Permanent] and an [Outage].
@@ -202,8 +209,11 @@ func Common(err error) error {
 	return Shareable(err)
 }
 
-// errUnanswered replaces an error that cannot be shown to other callers.
-var errUnanswered = errors.New("no reply to the last request")
+// These replace an error that cannot be shown to other callers.
+var (
+	errUnanswered = errors.New("no reply to the last request")
+	errRefused    = errors.New("an error in reply to the last request")
+)
 
 // Shareable returns the part of one caller's error that other callers may see:
 // what happened to the connection, without anything that a hook added.
@@ -221,6 +231,8 @@ func Shareable(err error) error {
 		return certificate
 	case errors.As(err, &reply) && (Classify(err).Has(common) || !IsServerReply(reply)):
 		return reply
+	case reply != nil: // it may quote the request
+		return errRefused
 	}
 	plain := []error{redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, io.ErrUnexpectedEOF}
 	if i := slices.IndexFunc(plain, func(target error) bool { return errors.Is(err, target) }); i >= 0 {

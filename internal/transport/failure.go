@@ -83,6 +83,12 @@ func resent(err error) error {
 	return &timeout{failure: failure{text: text, class: replyLost}}
 }
 
+// redirected wraps a redirect that a cluster client has given up following. The
+// nodes disagree on a slot that is moving, which passes.
+func redirected(err error) error {
+	return &failure{text: err.Error(), cause: err, class: unavailable | common}
+}
+
 // unconfirmed returns the error for a request that was executed, but whose
 // replay for WAIT was refused with err. Like resent, it does not wrap err.
 func unconfirmed(err error) error {

@@ -134,7 +134,7 @@ func TestCommonAndShareable(t *testing.T) {
 		{fmt.Errorf("hook: %w", dial), dial, dial},
 		{fmt.Errorf("hook: %w", serverError("OOM x")), serverError("OOM x"), serverError("OOM x")},
 		{fmt.Errorf("hook: %w", silent), nil, silent},
-		{serverError("ERR x"), nil, errUnanswered},
+		{serverError("ERR x"), nil, errRefused},
 		{errWork, nil, errUnanswered},
 		{resent(serverError("MOVED 1 x")), nil, errUnanswered},
 		{redis.ErrClosed, redis.ErrClosed, redis.ErrClosed},

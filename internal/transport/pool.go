@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/redis/go-redis/v9"
@@ -40,4 +41,62 @@ func attemptsToRedial(client any) int {
 		open += int(stats.PipelineStats.TotalConns)
 	}
 	return open + 1
+}
+
+// A closedError is the error of a connection that the other side has closed.
+type closedError struct {
+	error
+	idle int // connections left in the pool, which may be closed too
+}
+
+func (e *closedError) Unwrap() error { return e.error }
+
+// closedIn records in err, a hang-up, how many idle connections client has.
+func closedIn(client any, err error) error {
+	idle := 1 // in all, as many attempts as go-redis makes by default
+	if c, ok := client.(interface{ PoolStats() *redis.PoolStats }); ok {
+		stats := c.PoolStats()
+		if idle = int(stats.IdleConns); stats.PipelineStats != nil {
+			idle += int(stats.PipelineStats.IdleConns)
+		}
+	}
+	return &closedError{err, idle}
+}
+
+// idleAfter returns the greatest count that closedIn has recorded in err, or 0.
+func idleAfter(err error) (idle int) {
+	var multi multiError
+	var closed *closedError
+	if errors.As(err, &multi) {
+		for _, part := range multi.Parts() {
+			idle = max(idle, idleAfter(part))
+		}
+	} else if errors.As(err, &closed) {
+		idle = closed.idle
+	}
+	return idle
+}
+
+// A StalePool tells old connections from an outage, for one series of attempts.
+// A gateway forgets connections that stay idle, and closes each at its next
+// bytes. Only a new connection then shows whether Redis is reachable. The zero
+// value is ready to use.
+type StalePool struct {
+	size   int // idle connections at the first hang-up
+	closed int
+}
+
+// Explains reports whether err may be due to an old connection. The attempt
+// should then be repeated at once, and not be counted. That happens at most once
+// for each connection, since other callers may keep refilling the pool.
+func (p *StalePool) Explains(err error) bool {
+	idle := idleAfter(err)
+	if p.closed == 0 {
+		p.size = idle
+	}
+	if idle == 0 || p.closed == p.size {
+		return false
+	}
+	p.closed++
+	return true
 }

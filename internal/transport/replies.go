@@ -76,6 +76,9 @@ func IsServerReply(err error) bool {
 // IsFromReplica reports whether err is a replica's refusal to write.
 func IsFromReplica(err error) bool { return HasState(err, "READONLY", nonLocal) }
 
+// IsMoving reports whether err says that the key's slot is being moved.
+func IsMoving(err error) bool { return HasState(err, "TRYAGAIN") || isRedirect(err) && IsOutage(err) }
+
 func isRedirect(err error) bool { return HasState(err, "MOVED", "ASK") }
 
 var (

@@ -98,8 +98,26 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 	default:
 		process(ctx, s.client, cmds, nil)
 	}
+	for i, c := range batch {
+		cmds[i].err = s.explain(c, cmds[i].err)
+	}
 	s.nameMissingPassword(ctx, cmds)
 	return cmds
+}
+
+// explain adds what the sender knows to err, the outcome of c.
+func (s *sender) explain(c *Call, err error) error {
+	switch {
+	case err == nil:
+	case s.cluster == nil && isHangUp(err):
+		return closedIn(s.client, err)
+	case isHangUp(err):
+		_, primary := s.cluster.NodeFor(c.Request.Key())
+		return closedIn(primary, err)
+	case s.cluster != nil && isRedirect(err):
+		return redirected(err)
+	}
+	return err
 }
 
 func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {

@@ -84,10 +84,10 @@ func (w *Waiter) expectGrant(inbox string, now time.Time) {
 func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now time.Time) error {
 	w.asked, w.admitted = time.Time{}, w.admitted && err == nil && r.Acquired
 	if err != nil {
-		q.contended = q.contended || r.Opposed
+		q.contended = q.contended || r.Opposed || transport.IsMoving(err)
 		return q.attemptFailed(w, err, now)
 	}
-	w.unbatched = false
+	w.unbatched, w.pool = false, transport.StalePool{}
 	q.roundTrip = now.Sub(r.Sent)
 	if r.HolderKnown {
 		q.recordHolder(Holder{now, r.Left, r.Fence, r.Value})

@@ -24,17 +24,21 @@ type failures struct {
 func Retryable(err error) bool { return transport.IsTransient(err) && !transport.IsFromReplica(err) }
 
 // attemptFailed schedules a retry, or returns err if w should stop waiting.
-// Once the lock has been seen held, waiters sit out any outage. Before that,
-// they give up after a few attempts.
+// Once the lock has been seen held, or its slot moving, waiters sit out any error
+// that is not final. Before that, they give up after a few attempts.
 func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
+	if w.pool.Explains(err) {
+		q.retryIn(w, 0, now)
+		return nil
+	}
 	// net.ErrClosed means that the client is being closed, which the next
 	// attempt will report.
-	if f := &q.failures; transport.IsOutage(err) && !errors.Is(err, net.ErrClosed) {
+	if f := &q.failures; !transport.IsFinal(err) && !errors.Is(err, net.ErrClosed) {
 		f.repeated = f.outage != nil
 		f.outage, f.waiter = err, w
 	}
 	if q.contended {
-		if !transport.IsOutage(err) {
+		if transport.IsFinal(err) {
 			return err
 		}
 	} else if w.tries++; w.tries >= transport.MaxAttempts || !Retryable(err) {

@@ -18,7 +18,7 @@ type Queue struct {
 
 	holder    string    // local token believed to hold the lock exclusively
 	other     Holder    // holder that Redis last reported; reset by a local grant
-	contended bool      // the lock has been seen held
+	contended bool      // the lock has been seen held, or its slot moving
 	turn      time.Time // start of this process's unbroken run of holders
 
 	inbox   *Inbox    // receives the head's grants; nil if unneeded or unknown

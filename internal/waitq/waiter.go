@@ -44,6 +44,7 @@ type Waiter struct {
 	unbatched bool      // the next attempt gets a round trip of its own
 	tries     uint8     // failed attempts before the queue's first reply
 	backoff   transport.Backoff
+	pool      transport.StalePool
 
 	inbox      string       // named by the last ticket
 	stale      string       // named by a ticket from before a slot migration

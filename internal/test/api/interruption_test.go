@@ -62,24 +62,25 @@ func TestQuorumHonorsContextWithoutMajority(t *testing.T) {
 	})
 }
 
-func TestWaiterRetriesOnlyTransientErrors(t *testing.T) {
-	for reply, transient := range map[string]bool{
-		"LOADING Redis is loading the dataset in memory":          true,
-		"BUSY Redis is busy running a script.":                    true,
-		"READONLY You can't write against a read only replica.":   true,
-		"TRYAGAIN Multiple keys request during rehashing of slot": true,
-		"CLUSTERDOWN The cluster is down":                         true,
-		"MASTERDOWN Link with MASTER is down":                     true,
-		"NOREPLICAS Not enough good replicas to write.":           true,
-		"NOAUTH Authentication required.":                         true, // the password is being rotated
-		"MISCONF Redis is configured to save RDB snapshots":       false,
-		"OOM command not allowed when used memory > 'maxmemory'.": false,
-		"WRONGTYPE Operation against a key":                       false,
-		"NOPERM this user has no permissions":                     false,
-		"ERR unknown command 'evalsha'":                           false,
-		"EXECABORT Transaction discarded":                         false,
-		"CROSSSLOT Keys in request don't hash to the same slot":   false,
-		"UNKILLABLE Sorry the script already executed writes":     false,
+func TestWaiterOutlastsEveryErrorThatIsNotFinal(t *testing.T) {
+	for reply, outlasted := range map[string]bool{
+		"LOADING Redis is loading the dataset in memory":                                         true,
+		"BUSY Redis is busy running a script.":                                                   true,
+		"READONLY You can't write against a read only replica.":                                  true,
+		"TRYAGAIN Multiple keys request during rehashing of slot":                                true,
+		"CLUSTERDOWN The cluster is down":                                                        true,
+		"MASTERDOWN Link with MASTER is down":                                                    true,
+		"NOREPLICAS Not enough good replicas to write.":                                          true,
+		"NOAUTH Authentication required.":                                                        true, // the password is being rotated
+		"MISCONF Redis is configured to save RDB snapshots":                                      false,
+		"OOM command not allowed when used memory > 'maxmemory'.":                                false,
+		"WRONGTYPE Operation against a key":                                                      false,
+		"NOPERM this user has no permissions":                                                    false,
+		"ERR unknown command 'evalsha'":                                                          false,
+		"ERR Script attempted to execute a write command while the cluster is down and readonly": true,
+		"ERR Some new words script: 1a2b, on @user_script:7.":                                    true,
+		"CROSSSLOT Keys in request don't hash to the same slot":                                  false,
+		"UNKILLABLE Sorry the script already executed writes":                                    true,
 	} {
 		t.Run(reply, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -93,7 +94,7 @@ func TestWaiterRetriesOnlyTransientErrors(t *testing.T) {
 				r.FailWith(nil)
 				r.Del("lock:a")
 				got := <-waiter
-				if transient {
+				if outlasted {
 					require.NoError(t, got.err)
 					require.Len(t, r.Logged("does not serve"), 1)
 					return

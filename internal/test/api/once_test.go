@@ -166,25 +166,19 @@ func TestOnceRecordsNothingAfterLoss(t *testing.T) {
 	})
 }
 
-func TestOnceBoundsRecording(t *testing.T) {
+func TestOnceBoundsRecordingAfterItsContextEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		for _, limit := range []time.Duration{time.Minute, 5 * time.Second} {
-			ctx, cancel := context.WithCancel(t.Context())
-			began := time.Now()
-			ran, err := runTick(ctx, r.locker(), 1, func() {
-				r.Net.Fail("tick", memnet.CutRequest, 1000)
-				if limit < time.Minute {
-					cancel()
-				}
-			})
+		ctx, cancel := context.WithCancel(t.Context())
+		began := time.Now()
+		ran, err := runTick(ctx, r.locker(), 1, func() {
+			r.Net.Fail("tick", memnet.CutRequest, 1000)
 			cancel()
-			require.True(t, ran)
-			require.ErrorContains(t, err, "recording the tick")
-			fakeredis.RequireNotContextError(t, err)
-			require.InDelta(t, limit, time.Since(began), float64(time.Second))
-			r.RequireFree("a")
-			r.Net.ClearFaults()
-		}
+		})
+		require.True(t, ran)
+		require.ErrorContains(t, err, "recording the tick")
+		fakeredis.RequireNotContextError(t, err)
+		require.InDelta(t, finishLimit, time.Since(began), float64(time.Second))
+		r.RequireFree("a")
 	})
 }
 
