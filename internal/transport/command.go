@@ -93,7 +93,10 @@ func (cmd *NoRetryCmd) keepReply() {
 const ReplyDone = "done"
 
 // settle stores the result of the command.
-func (cmd *NoRetryCmd) settle(tripErr error) { cmd.reply, cmd.err = cmd.result(tripErr) }
+func (cmd *NoRetryCmd) settle(tripErr error) {
+	cmd.SetErr(nameUnknownMaster(cmd.Err()))
+	cmd.reply, cmd.err = cmd.result(nameUnknownMaster(tripErr))
+}
 
 // result returns the reply of a script. tripErr is the error of the whole round
 // trip, which applies if a hook stopped the command without setting its error.

@@ -48,7 +48,7 @@ func Read[T any](ctx context.Context, conn Conn, limit time.Duration, f func(con
 		done := make(chan outcome, 1)
 		go Recover(func() {
 			result, err := f(ClientContext(bounded, limit))
-			done <- outcome{result, err}
+			done <- outcome{result, nameUnknownMaster(err)}
 		}, func(err *PanicError) { done <- outcome{err: err} })
 		select {
 		case o := <-done:

@@ -2,15 +2,19 @@ package integration_test
 
 import (
 	"context"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/transport"
+	"github.com/redislock/redislock/leader"
 )
 
 // A sentinelRig is a primary and two replicas monitored by sentinels.
@@ -105,6 +109,74 @@ func TestServerSentinelFreezesWithThePrimary(t *testing.T) {
 	defer inUse.Resume()
 	d.WaitForPrimary(t, old, 2*soon)
 	releaseEach(t, holdEventually(t, lk, "b"), holder)
+}
+
+const unknownMaster = "compare MasterName with SENTINEL MASTERS"
+
+func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
+	t.Parallel()
+	d := &sentinelRig{Sentinel: redisserver.StartSentinel(t, 0), log: &logRecorder{}}
+	misnamed := func(o *redis.FailoverOptions) { o.MasterName, o.DialerRetries = "typo", 1 }
+
+	for kind, client := range map[string]redislock.Client{
+		"NewFailoverClient":        d.Client(t, misnamed),
+		"NewFailoverClusterClient": d.ClusterClient(t, misnamed),
+	} {
+		t.Run(kind, func(t *testing.T) {
+			ctx, lk := t.Context(), redislock.New(client)
+			errs := make(map[string]error)
+			_, errs["Acquire"] = lk.Acquire(ctx, "a", time.Minute)
+			_, errs["AcquireAll"] = lk.AcquireAll(ctx, []string{"a", "b", "c"}, time.Minute)
+			_, errs["WithReplicas"] = redislock.New(client, redislock.WithReplicas(1, patience)).TryAcquire(ctx, "a", time.Minute)
+			_, errs["Resume"] = lk.Resume(ctx, "a", "token", time.Minute)
+			_, errs["Inspect"] = lk.Inspect(ctx, "a")
+			_, errs["Revoke"] = lk.Revoke(ctx, "a")
+			_, errs["Check"] = runCheck(t, lk)
+			for _, err := range lk.List(ctx, "") {
+				errs["List"] = err
+			}
+			require.Contains(t, errs, "List")
+			for call, err := range errs {
+				assert.ErrorContains(t, err, unknownMaster, call)
+				assert.NotErrorIs(t, err, redis.Nil, call)
+				assert.False(t, transport.MaybeExecuted(err), call)
+			}
+			bounded, cancel := context.WithTimeout(ctx, soon)
+			defer cancel()
+			assert.NoError(t, lk.Drain(bounded), "nothing was sent, so there is nothing to undo")
+		})
+	}
+
+	t.Run("for a while", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		primary := d.Primary(t)
+		quick := func(o *redis.FailoverOptions) { o.DialerRetries = 1 }
+		lk := redislock.New(d.Client(t, quick), d.log.options(nil)...)
+		holder := hold(t, d.locker(t), "a", time.Minute)
+		wait := enqueue(t, lk, "a")
+
+		for _, s := range d.Sentinels() {
+			s.Do(t, "SENTINEL", "REMOVE", redisserver.PrimaryName)
+		}
+		primary.Do(t, "CLIENT", "KILL", "TYPE", "normal")
+		primary.Do(t, "CLIENT", "KILL", "TYPE", "pubsub")
+		campaign := goCall(func() (any, error) {
+			return nil, leader.New(lk, "b", time.Minute).Run(ctx, func(context.Context, int64) error { cancel(); return nil })
+		})
+		for _, message := range []string{"Redis does not serve", "a campaign fails"} {
+			require.True(t, eventually(func() bool { return len(d.log.matching(message, unknownMaster)) > 0 }), "%q", d.log.matching())
+		}
+
+		host, port, _ := net.SplitHostPort(primary.Addr())
+		for _, s := range d.Sentinels() {
+			s.Do(t, "SENTINEL", "MONITOR", redisserver.PrimaryName, host, port, 2)
+		}
+		_, err := campaign(t)
+		require.ErrorIs(t, err, context.Canceled)
+		releaseEach(t, holder)
+		releaseEach(t, wait())
+	})
 }
 
 // This is the client that docs/deployments.md advises.
