@@ -70,6 +70,9 @@ const sampleNames = 1000
 // A scratch lock tests only its own slot. It can pass with a plain client on one
 // node of a cluster, or on a cluster that has lost the owner of other slots. The
 // sample is always the same, and so is the result.
+//
+// The names do not exist, so PEXPIRE changes nothing. A read would not do: a
+// client with ReadOnly sends it to a replica, which locks do not depend on.
 func (c *check) checkSlots(ctx context.Context) error {
 	if c.info.standalone() {
 		return nil
@@ -77,7 +80,7 @@ func (c *check) checkSlots(ctx context.Context) error {
 	_, err := transport.Read(ctx, c.Conn, replyTimeout, func(ctx context.Context) (any, error) {
 		pipe := c.Client.Pipeline()
 		for i := range sampleNames {
-			pipe.PTTL(ctx, c.d.Config.Prefix+scratchName+strconv.Itoa(i))
+			pipe.PExpire(ctx, c.d.Config.Prefix+scratchName+strconv.Itoa(i), scratchTTL)
 		}
 		cmds, _ := pipe.Exec(ctx)
 		var first error

@@ -81,7 +81,13 @@ const maxScratchNames = 1 << 18
 // primary without slots, which go-redis lists since 9.24, makes it try them all.
 func (d *Deployment) clusterPrimaries(ctx context.Context) ([]primary, error) {
 	s := d.Servers[0]
-	nodes, err := transport.Read(ctx, s.Conn, replyTimeout, s.Conn.Primaries)
+	// go-redis asks a random node, which may be a frozen replica, and tries
+	// another only after its read timeout.
+	limit := replyTimeout
+	if o := d.clusterOptions(); o != nil {
+		limit += max(o.ReadTimeout, 0)
+	}
+	nodes, err := transport.Read(ctx, s.Conn, limit, s.Conn.Primaries)
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster's slots: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -41,6 +42,22 @@ func TestCheckFailsOnSilentServer(t *testing.T) {
 		require.Error(t, err)
 		fakeredis.RequireNotContextError(t, err)
 		require.Empty(t, findings)
+	})
+}
+
+// go-redis may ask a frozen replica for the slots before it asks a healthy node.
+func TestCheckOutlastsOneReadTimeoutForTheSlots(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		client := r.cluster()
+		o := client.Options()
+		slots := o.ClusterSlots
+		o.ClusterSlots = func(ctx context.Context) ([]redis.ClusterSlot, error) {
+			time.Sleep(o.ReadTimeout)
+			return slots(ctx)
+		}
+		_, err := r.lockerOn(client).Check(t.Context())
+		require.NoError(t, err)
+		time.Sleep(time.Minute) // for reloads in the background
 	})
 }
 

@@ -116,6 +116,27 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 	assert.True(t, eventually(func() bool { return len(s.keys(t)) == 0 }), "keys remain")
 }
 
+func TestServerCheckPassesWithFrozenReplica(t *testing.T) {
+	t.Parallel()
+	c := redisserver.StartCluster(t, 1, 1)
+	replica := c.Replicas(t, c.Primary(t, "a"))[0]
+	lk := redislock.New(c.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.ReadTimeout = true, time.Second }))
+	requireSound := func() {
+		t.Helper()
+		findings, err := runCheck(t, lk)
+		require.NoError(t, err)
+		require.Empty(t, findings)
+	}
+	// After some timeouts go-redis avoids a frozen replica, which could hide
+	// that the sample goes there.
+	requireSound()
+	require.NotRegexp(t, `calls=\d{4}`, replica.Do(t, "INFO", "commandstats"), "the replica got the sample")
+
+	replica.Pause()
+	defer replica.Resume()
+	requireSound()
+}
+
 func TestServerCheckReportsUnfitServer(t *testing.T) {
 	t.Parallel()
 	primary, replicas := redisserver.StartReplicated(t, 1)
