@@ -98,9 +98,19 @@ func TestDocsUnitFile(t *testing.T) {
 	standby := start(t, url, args...)
 	waitForQueue(t, url, "worker")
 
-	signalAll(family(t, active.Process.Pid), syscall.SIGTERM)
+	// In this mode, systemd signals only the main process.
+	require.Equal(t, "mixed", setting("KillMode"))
+	require.NoError(t, active.Process.Signal(syscall.SIGTERM))
 	standby.waitFor(&standby.stdout, "ready")
 	require.Equal(t, setting("SuccessExitStatus"), strconv.Itoa(active.wait()))
+}
+
+func TestDocsIgnoredSIGPIPE(t *testing.T) {
+	t.Parallel()
+	worker := writeScript(t, t.TempDir(), "worker", "#!/bin/sh\nkill -PIPE $$; echo alive")
+	p := startShell(t, startMiniredis(t), "", strings.Replace(docBlock(t, "PIPE"), "/srv/worker", worker, 1))
+	require.Zero(t, p.wait(), "%s", &p.stderr)
+	require.Equal(t, "alive\n", p.stdout.String())
 }
 
 func TestHelpCoversSubcommandsAndFlags(t *testing.T) {

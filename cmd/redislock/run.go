@@ -251,9 +251,12 @@ func (r *runner) exitStatus(e job.Event) error {
 }
 
 func startError(path string, errno unix.Errno) error {
-	var err error = &fs.PathError{Op: "fork/exec", Path: path, Err: errno}
-	if errno == unix.ENOEXEC {
-		err = fmt.Errorf("%w: a script needs a first line such as #!/bin/sh", err)
+	err := fmt.Errorf("%s: %w", maskPassword(path), errno)
+	switch _, statErr := os.Stat(path); {
+	case errno == unix.ENOEXEC:
+		err = fmt.Errorf("%w: it is neither a script nor a program for this machine", err)
+	case errno == unix.ENOENT && statErr == nil:
+		err = fmt.Errorf("%s: its interpreter was not found: check the #! line, and that it has no DOS line ending", maskPassword(path))
 	}
 	return withStatus(statusNotExecutable, err)
 }

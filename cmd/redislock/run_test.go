@@ -330,9 +330,20 @@ func TestRunPassesExtraDescriptors(t *testing.T) {
 
 func TestScriptWithoutInterpreter(t *testing.T) {
 	t.Parallel()
-	url := startMiniredis(t)
-	p := invoke(t, url, "run", "a", "--", writeScript(t, t.TempDir(), "script", "true\n"))
-	require.Equal(t, 126, p.wait())
-	require.Contains(t, p.stderr.String(), "#!/bin/sh")
-	require.Equal(t, 1, invoke(t, url, "show", "a").wait())
+	url, dir := startMiniredis(t), t.TempDir()
+	script := writeScript(t, dir, "script", `echo "$0|$1|$2|$LOCK_NAME"; exit 7`)
+	p := invoke(t, url, "run", "a", "--", script, "-x", "two words")
+	require.Equal(t, 7, p.wait(), "%s", &p.stderr)
+	require.Equal(t, script+"|-x|two words|a\n", p.stdout.String())
+
+	for text, want := range map[string]string{
+		"\x7fELF\x00\necho run": "neither a script nor a program",
+		"#!/bin/sh\r\necho run": "its interpreter was not found",
+	} {
+		p := invoke(t, url, "run", "a", "--", writeScript(t, t.TempDir(), "script", text))
+		require.Equal(t, 126, p.wait())
+		require.Contains(t, p.stderr.String(), want)
+		require.Empty(t, p.stdout.String())
+		require.Equal(t, 1, invoke(t, url, "show", "a").wait())
+	}
 }

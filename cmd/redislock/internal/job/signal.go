@@ -28,8 +28,10 @@ func (s Signal) Terminates() bool {
 	return slices.Contains(terminating, os.Signal(s.Number))
 }
 
-// catchSignals catches the given signals. Those that were ignored at startup, as
-// under nohup, stay ignored so that the command inherits that.
+// catchSignals catches the given signals. SIGHUP and SIGINT stay ignored if they
+// were at startup, as under nohup, so that the command inherits that. For the
+// others, and for SIGPIPE, the Go runtime has replaced the disposition before
+// any of this program runs.
 func catchSignals(signals []os.Signal) chan os.Signal {
 	c := make(chan os.Signal, 16)
 	for _, s := range signals {

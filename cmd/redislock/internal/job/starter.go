@@ -1,9 +1,12 @@
 package job
 
 import (
+	"bufio"
 	"errors"
+	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -39,5 +42,21 @@ func execute(spec *Spec, ownGroup bool) error {
 			return err
 		}
 	}
-	return syscall.Exec(spec.Path, spec.Args, spec.Env)
+	err := syscall.Exec(spec.Path, spec.Args, spec.Env)
+	if errors.Is(err, unix.ENOEXEC) && isText(spec.Path) { // a script without #!, as in execvp(3)
+		_ = syscall.Exec("/bin/sh", slices.Concat([]string{"sh", "--", spec.Path}, spec.Args[1:]), spec.Env)
+	}
+	return err
+}
+
+// isText reports whether the first line of a file has no NUL. That is how
+// shells avoid interpreting a program for another machine.
+func isText(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	line, _ := bufio.NewReader(f).ReadSlice('\n')
+	return !slices.Contains(line, 0)
 }
