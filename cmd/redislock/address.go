@@ -89,7 +89,7 @@ func parseAddresses(flags []string, variable, bareScheme string) ([]address, err
 }
 
 func addressError(reason error) error {
-	return usageErrorf("the URL of Redis is wrong: %w; it looks like %s", reason, defaultURL)
+	return usageErrorf("the URL of Redis is wrong: %w; a valid one is %s", reason, defaultURL)
 }
 
 // unquote removes a pair of surrounding quotes, which env files often keep.
@@ -119,9 +119,15 @@ func parseAddress(text, bareScheme string) (address, error) {
 	if host, port, err := net.SplitHostPort(text); err == nil && validHost(host) && validPort(port) {
 		return address{url: &url.URL{Scheme: bareScheme, Host: net.JoinHostPort(host, port)}, bare: true}, nil
 	}
+	switch {
+	case validHost(strings.Trim(text, "[]")):
+		return address{}, errors.New("it has neither a port nor a scheme: add the port, as in host:6379 or [::1]:6379")
+	case strings.HasPrefix(text, "/"):
+		return address{}, errors.New("a socket needs a scheme, as in unix:///run/redis.sock")
+	}
 	scheme, rest, found := strings.Cut(text, ":/")
 	if scheme = schemes[strings.ToLower(scheme)]; scheme == "" || !found {
-		return address{}, errors.New("invalid URL scheme: use redis://, rediss://, valkey://, valkeys://, unix:// or host:port")
+		return address{}, errors.New("it is not host:port, and its scheme is not redis://, rediss://, valkey://, valkeys:// or unix://")
 	}
 	u, err := url.Parse(scheme + ":/" + rest)
 	if err != nil {

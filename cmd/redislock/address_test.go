@@ -37,7 +37,10 @@ func TestBadAddressIsRejectedWithoutEcho(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                               "empty",
 		` "" `:                           "empty",
-		"secret":                         "scheme",
+		"secret":                         "add the port",
+		"127.0.0.1":                      "add the port",
+		"[::1]":                          "add the port",
+		"/run/secret.sock":               "unix://",
 		"redis:secret":                   "scheme",
 		"secret://h":                     "scheme",
 		"h:1,password=secret":            "scheme",
@@ -60,7 +63,7 @@ func TestBadAddressIsRejectedWithoutEcho(t *testing.T) {
 		"redis://h?read_timeout=secret":  "invalid read_timeout duration",
 		"unix://secret@run/redis.sock":   "absolute path",
 	} {
-		for _, s := range []servers{{}, {cluster: true}, {sentinel: "primary"}} {
+		for _, s := range []*servers{{}, {cluster: true}, {sentinel: "primary"}} {
 			s.urls = []string{text}
 			var exit *exitError
 			require.ErrorAs(t, s.configure("redis://fallback"), &exit, text)

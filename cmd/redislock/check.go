@@ -26,7 +26,7 @@ func check(o *options, _ arguments) error {
 	// The advice on ACL rules repeats the prefix without quotes.
 	maskPrefix := strings.NewReplacer(o.servers.prefix, maskPassword(o.servers.prefix)).Replace
 	for i, f := range findings {
-		findings[i].Message = maskPrefix(f.Message)
+		findings[i].Message = maskPrefix(inFlags(f.Message))
 	}
 	switch {
 	case err != nil && len(findings) == 0:

@@ -11,6 +11,7 @@ import (
 // A subcommand holds what dispatch, help and completion need to know.
 type subcommand struct {
 	name        string
+	alias       string // another name, if any
 	args        string // as in a synopsis
 	summary     string // one line
 	description string // paragraphs; indented lines are printed verbatim
@@ -31,11 +32,11 @@ func subcommands() []subcommand {
 			flags: flags{(*options).runFlags}, takesNames: true, maxArgs: -1, run: run,
 		},
 		{
-			name: "ls", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,
+			name: "ls", alias: "list", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,
 			flags: flags{(*options).jsonFlag}, maxArgs: 1, run: list,
 		},
 		{
-			name: "show", args: "NAME", summary: "show the holder and the waiters of a lock", description: aboutShow,
+			name: "show", alias: "inspect", args: "NAME", summary: "show the holders and the waiters of a lock", description: aboutShow,
 			flags: flags{(*options).jsonFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: show,
 		},
 		{
@@ -68,7 +69,7 @@ func subcommands() []subcommand {
 
 func findSubcommand(name string) (subcommand, bool) {
 	all := subcommands()
-	i := slices.IndexFunc(all, func(c subcommand) bool { return c.name == name })
+	i := slices.IndexFunc(all, func(c subcommand) bool { return c.name == name || c.alias == name && name != "" })
 	if i < 0 {
 		return subcommand{}, false
 	}

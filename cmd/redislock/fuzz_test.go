@@ -31,7 +31,7 @@ func FuzzURLs(f *testing.F) {
 		}
 		text := scheme + "://" + user + ":" + before + secret + after + "@" + rest
 		var messages []string
-		for _, s := range []servers{{}, {cluster: true}, {sentinel: "primary"}} {
+		for _, s := range []*servers{{}, {cluster: true}, {sentinel: "primary"}} {
 			err := s.configure(text)
 			if err != nil {
 				messages = append(messages, err.Error())
@@ -54,6 +54,7 @@ func FuzzTable(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, name, metadata string, ttl, since int64, kept, revoked bool) {
 		info := redislock.Info{Name: name, Metadata: metadata, TTL: time.Duration(ttl), Kept: kept, Revoked: revoked, Held: true, Queue: []string{metadata}}
+		info.Holders, info.HeldBy, info.Shared = 1, []string{metadata}, ttl < 0
 		if since > 0 {
 			info.Since = time.UnixMicro(since)
 		}

@@ -26,6 +26,9 @@ command exits. It renews the lease in the background.
   redislock run -try nightly-report -- ./report.sh
   redislock run -wait 10m db:a db:b -- sh -c 'dump a && dump b'
 
+While run waits, it outlasts an outage of Redis, and reports it. It exits with
+69 once its credentials have been rejected for as long as -ttl.
+
 A duration is a number of seconds, or has units: 0.5, 500ms, 1h30m, 1d.
 
 flock's flags -n, -w, -s, -x, -e, -E and -c work too, as do their long forms and
@@ -57,20 +60,24 @@ leaves in the background when it exits normally, run on without the lock.`
 The other subcommands exit with 0, 64 or 69, or with 1 as their help describes.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
-The table shortens long metadata. With -json the output is an array of the
-objects that show prints.`
+Names do not include the prefix. The table shortens long metadata. With -json
+the output is an array of the objects that show prints.`
 
 	aboutShow = `The status is 1 if the name is free. With -json the output is an object with
 name, metadata, since, ttl_ms (the remaining lease, or -1 without an expiry),
 fence, queue (the metadata of the waiters), kept (released, but within its
-minimum hold), revoked, shared and holders (their number).`
+minimum hold), revoked, shared, holders (their number) and held_by (their
+metadata).`
 
 	aboutWatch = `The table is refreshed every second, or less often if listing is slow, so that
 watch uses about 3% of the time of Redis at most. Without a terminal it prints a
 new table after each change. Press Ctrl-C to exit.`
 
 	aboutRevoke = `The holder finds out at its next renewal. The next waiter gets the name once the
-holder has stopped or its lease has ended. The status is 1 if the name is free.`
+holder has stopped or its lease has ended. The status is 1 if the name is free.
+
+A holder that uses another library is never told. If its key has no expiry, the
+name stays taken until break frees it.`
 
 	aboutBreak = `The next waiter gets the name at once. If the old holder is alive, both work
 until it notices at its next renewal and stops. break asks for confirmation, and
@@ -123,7 +130,7 @@ func overview(w io.Writer) error {
 }
 
 func (c *subcommand) help(w io.Writer) error {
-	fmt.Fprintf(w, "Usage: %s\n\n%s.\n", c.synopsis(), sentenceCase(c.summary))
+	fmt.Fprintf(w, "Usage: %s\n\n%s\n", c.synopsis(), c.introduction())
 	if c.description != "" {
 		fmt.Fprintf(w, "\n%s\n", c.description)
 	}
@@ -143,7 +150,14 @@ func (c *subcommand) synopsis() string {
 	return strings.TrimSpace(text + " " + c.args)
 }
 
-func sentenceCase(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
+// introduction returns the summary as a sentence, followed by the alias.
+func (c *subcommand) introduction() string {
+	text := strings.ToUpper(c.summary[:1]) + c.summary[1:] + "."
+	if c.alias != "" {
+		text += " Alias: " + c.alias + "."
+	}
+	return text
+}
 
 func hasFlags(set *flag.FlagSet) (has bool) {
 	set.VisitAll(func(*flag.Flag) { has = true })
@@ -162,7 +176,7 @@ func manual(w io.Writer) error {
 	manualFlags(w, globalFlags())
 	fmt.Fprint(w, ".SH SUBCOMMANDS\n")
 	for _, c := range subcommands() {
-		fmt.Fprintf(w, ".SS %s\n%s.\n", roffLine(c.synopsis()), roffLine(sentenceCase(c.summary)))
+		fmt.Fprintf(w, ".SS %s\n%s\n", roffLine(c.synopsis()), roffLine(c.introduction()))
 		if c.description != "" {
 			fmt.Fprint(w, ".PP\n", roff(c.description))
 		}

@@ -68,7 +68,7 @@ func (r *runner) checkNesting(ctx context.Context) error {
 				continue
 			}
 			err = fmt.Errorf(
-				"%q is held by an enclosing redislock run, so waiting for it would deadlock: locks are not reentrant", name)
+				"%q is held by an enclosing redislock run, so waiting for it could deadlock: locks are not reentrant", name)
 			if r.try || r.wait.given && r.wait.value == 0 {
 				return r.takenError(err) // without waiting there is no deadlock
 			}

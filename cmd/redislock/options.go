@@ -32,11 +32,11 @@ func newOptions() *options {
 // serverFlags defines the global flags. They default to their current values,
 // because they are parsed both before and after the subcommand.
 func (o *options) serverFlags(flags *flag.FlagSet) {
-	s := &o.servers
+	s, c := &o.servers, &o.servers.certificates
 	flags.Func("redis", "`URL` of Redis: redis://user:password@host:port/database, rediss:// for TLS,\n"+
 		"unix:///path or host:port. Several URLs form a quorum of independent servers.\n"+
 		"The default is $REDIS_URL, or else "+defaultURL+".\n"+
-		"$REDISCLI_AUTH is the password if the URL has none.",
+		"$REDISCLI_AUTH, or else $VALKEYCLI_AUTH, is the password if the URL has none.",
 		func(text string) error {
 			s.urls = append(s.urls, text)
 			return nil // validated later, since package flag would quote the value
@@ -44,9 +44,9 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 	flags.BoolVar(&s.cluster, "cluster", s.cluster, "the URLs are nodes of one Redis Cluster")
 	flags.StringVar(&s.sentinel, "sentinel", s.sentinel, "the URLs are sentinels that monitor the primary `NAME`")
 	flags.StringVar(&s.prefix, "prefix", s.prefix, "prepend `TEXT` to each name to form its Redis key")
-	flags.StringVar(&s.caCert, "cacert", s.caCert, "verify the servers with the CA certificates in this PEM `FILE`")
-	flags.StringVar(&s.cert, "cert", s.cert, "present the client certificate in this PEM `FILE`")
-	flags.StringVar(&s.key, "key", s.key, "read the private key for -cert from `FILE` (default: the -cert file)")
+	flags.StringVar(&c.caFile, "cacert", c.caFile, "verify the servers with the CA certificates in this PEM `FILE`")
+	flags.StringVar(&c.certFile, "cert", c.certFile, "present the client certificate in this PEM `FILE`")
+	flags.StringVar(&c.keyFile, "key", c.keyFile, "read the private key for -cert from `FILE` (default: the -cert file)")
 	flags.Var(&s.nodeTimeout, "node-timeout", "wait at most `DURATION` for each server of a quorum\n"+
 		"(default: 1s, or a sixth of -ttl if that is shorter)")
 }
@@ -83,7 +83,11 @@ func (o *options) setShared(text string) (err error) {
 }
 
 func (o *options) jsonFlag(flags *flag.FlagSet) { flags.BoolVar(&o.json, "json", false, "print JSON") }
-func (o *options) yesFlag(flags *flag.FlagSet)  { flags.BoolVar(&o.yes, "yes", false, "do not ask") }
+
+func (o *options) yesFlag(flags *flag.FlagSet) {
+	flags.BoolVar(&o.yes, "yes", false, "do not ask")
+	flags.BoolVar(&o.yes, "y", false, "same as -yes")
+}
 
 func (o *options) manFlag(flags *flag.FlagSet) {
 	flags.BoolVar(&o.man, "man", false, "print the manual page, for man -l -")

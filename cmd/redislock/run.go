@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -109,33 +110,40 @@ func defaultMetadata(command *exec.Cmd) string {
 
 // run acquires the locks, runs the job and releases them.
 func (r *runner) run() (err error) {
-	ctx, stopWaiting := r.interruptible()
-	defer stopWaiting()
-	r.locker, err = r.servers.connect(ctx, r.ttl.value, redislock.WithObserver(r.observe))
+	interrupted, stopSignals := r.interruptible()
+	defer stopSignals()
+	r.locker, err = r.servers.connect(interrupted, r.ttl.value,
+		redislock.WithObserver(r.observe), redislock.WithLogger(slog.New(outageHandler{r})))
 	if err == nil {
-		err = r.checkNesting(ctx)
+		err = r.checkNesting(interrupted)
 	}
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+		return cmp.Or(context.Cause(interrupted), err)
 	}
 
+	ctx, stopWatching := r.watchCredentials(interrupted)
 	announce := time.AfterFunc(time.Second, r.announceWait)
+	stopWaiting := func() {
+		announce.Stop()
+		stopWatching()
+		stopSignals()
+	}
 	var result error
 	err = r.locker.WithLocks(ctx, r.names, r.ttl.value, func(held context.Context, locks *redislock.Locks) error {
-		announce.Stop()
 		stopWaiting()
 		if ctx.Err() == nil {
 			result = r.supervise(held, locks)
 		}
 		return nil
 	}, r.acquireOptions()...)
-	announce.Stop()
 	stopWaiting()
 	r.servers.drain(r.locker)
 
 	switch {
+	case interrupted.Err() != nil:
+		return context.Cause(interrupted)
 	case ctx.Err() != nil:
-		return context.Cause(ctx)
+		return r.servers.explain(context.Cause(ctx))
 	case errors.Is(err, redislock.ErrNotRun):
 		return r.acquireError(err)
 	case r.aborted:
@@ -144,7 +152,7 @@ func (r *runner) run() (err error) {
 		return withStatus(statusLost,
 			fmt.Errorf("the lock ended before the command, which may have run together with another: %w", err))
 	case err != nil:
-		r.notices.addf("the lock was not released and ends with its lease, in %s at most: %v", r.ttl.value, err)
+		r.notices.addf("the release failed, so the name may stay taken for %s: %v", formatDuration(max(r.ttl.value, r.minHold.value)), err)
 	}
 	return result
 }
@@ -316,16 +324,24 @@ func (r *runner) announceWait() {
 	}
 }
 
-// describeBlocker describes the first name that is taken, or returns "".
+// describeBlocker describes the first name that keeps run waiting, or returns
+// "".
 func (r *runner) describeBlocker() string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+	var behindOthers string
 	for _, name := range r.names {
-		if info, err := r.locker.Inspect(ctx, name); err == nil && info.Held {
+		info, err := r.locker.Inspect(ctx, name)
+		hasRoom := r.shared && info.Shared && !info.Revoked && (r.limit == 0 || info.Holders < r.limit)
+		switch {
+		case err != nil, !info.Held:
+		case !hasRoom:
 			return describeLock(info)
+		case info.Waiters > 0 && behindOthers == "":
+			behindOthers = describeLock(info) + "; waiters that came earlier go first"
 		}
 	}
-	return ""
+	return behindOthers
 }
 
 // observe passes renewals on to supervise and warns once for each outage.
@@ -333,7 +349,7 @@ func (r *runner) observe(_ context.Context, e redislock.Event) {
 	switch e.Kind {
 	case redislock.EventRenewalFailed:
 		if r.renewalFailing.CompareAndSwap(false, true) {
-			r.notices.addf("the lock %q cannot be renewed, and is lost in %s unless Redis answers: %v",
+			r.notices.addf("the lock %q cannot be renewed, and is lost in %s unless a renewal succeeds: %v",
 				e.Name, formatDuration(e.Left), e.Err)
 		}
 	case redislock.EventRenewed:

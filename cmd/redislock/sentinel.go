@@ -53,9 +53,8 @@ func (s *servers) failoverClient() (*redis.Client, error) {
 		o.Username, o.Password = o.SentinelUsername, o.SentinelPassword
 	}
 	o.MasterName = s.sentinel
-	o.TLSConfig = s.tlsConfig(s.addresses[0])
 	o.ContextTimeoutEnabled = true
-	abandonSilentSentinels(o)
+	s.abandonSilentSentinels(o)
 	return redis.NewFailoverClient(o), nil
 }
 
@@ -66,7 +65,7 @@ func (s *servers) failoverClient() (*redis.Client, error) {
 // retry, and only then the others. All of that counts as one dial. If the dial
 // times out during the first question, the next starts over with the same
 // sentinel. So a question must fail well within DialTimeout.
-func abandonSilentSentinels(o *redis.FailoverOptions) {
+func (s *servers) abandonSilentSentinels(o *redis.FailoverOptions) {
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, time.Second)
 	o.MaxRetries = cmp.Or(o.MaxRetries, -1) // none; the library has its own
 	o.DialerRetries = cmp.Or(o.DialerRetries, 1)
@@ -76,9 +75,10 @@ func abandonSilentSentinels(o *redis.FailoverOptions) {
 	dialer := &net.Dialer{Timeout: max(0, cmp.Or(o.DialTimeout, 2*time.Second))}
 	o.DialTimeout = 5 * max(dialer.Timeout, o.ReadTimeout)
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if o.TLSConfig == nil {
+		config := s.tlsConfig(s.addresses[0])
+		if config == nil {
 			return dialer.DialContext(ctx, network, addr)
 		}
-		return (&tls.Dialer{NetDialer: dialer, Config: o.TLSConfig}).DialContext(ctx, network, addr)
+		return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, addr)
 	}
 }

@@ -3,10 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
+	"net/url"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,18 +18,15 @@ import (
 
 // servers describes the Redis deployment that stores the locks.
 type servers struct {
-	urls              []string // the values of -redis
-	cluster           bool
-	sentinel          string // the name of the primary
-	prefix            string
-	caCert, cert, key string
-	nodeTimeout       duration
+	urls         []string // the values of -redis
+	cluster      bool
+	sentinel     string // the name of the primary
+	prefix       string
+	certificates certificates
+	nodeTimeout  duration
 
-	envPassword string // the value of REDISCLI_AUTH
-
-	// Set by configure.
-	addresses []address
-	baseTLS   *tls.Config // the certificates from the flags
+	envPassword string    // the value of REDISCLI_AUTH or VALKEYCLI_AUTH
+	addresses   []address // set by configure
 }
 
 // String lists the servers by host and port.
@@ -51,7 +48,7 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	if err := s.configure(os.Getenv("REDIS_URL")); err != nil {
 		return nil, err
 	}
-	s.envPassword = os.Getenv("REDISCLI_AUTH")
+	s.envPassword = cmp.Or(os.Getenv("REDISCLI_AUTH"), os.Getenv("VALKEYCLI_AUTH"))
 	s.resolveCredentials(ctx)
 	clients, err := s.clients()
 	if err != nil {
@@ -65,7 +62,10 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	if len(clients) == 1 {
 		locker = redislock.New(clients[0], opts...)
 	} else if locker, err = redislock.NewQuorum(clients, opts...); err != nil {
-		return nil, withStatus(statusUsage, err)
+		if isRejection(err) {
+			return nil, s.explain(err)
+		}
+		return nil, usageErrorf("%s", inFlags(err.Error()))
 	}
 	return locker, s.checkTLS(ctx, clients[0])
 }
@@ -110,7 +110,7 @@ func (s *servers) clients() ([]redislock.Client, error) {
 	all, err := clientOptions(s.addresses, redis.ParseURL)
 	var clients []redislock.Client
 	for i, o := range all {
-		o.TLSConfig = s.tlsConfig(s.addresses[i])
+		o.Dialer = s.dialer(s.addresses[i], o.DialTimeout)
 		o.ContextTimeoutEnabled = true
 		o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 		clients = append(clients, redis.NewClient(o))
@@ -119,7 +119,7 @@ func (s *servers) clients() ([]redislock.Client, error) {
 }
 
 func (s *servers) configureCluster() error {
-	if _, err := clientOptions(s.addresses, redis.ParseClusterURL); err != nil {
+	if _, err := clientOptions(s.addresses, parseClusterURL); err != nil {
 		return err
 	}
 	for _, a := range s.addresses {
@@ -130,8 +130,25 @@ func (s *servers) configureCluster() error {
 	return mergeSettings(s.addresses)
 }
 
+// parseClusterURL is like redis.ParseClusterURL, but accepts skip_verify as the
+// other parsers of go-redis do. It is tlsConfig that applies it.
+func parseClusterURL(text string) (*redis.ClusterOptions, error) {
+	u, err := url.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	if parameters := u.Query(); u.Scheme == "rediss" && parameters.Has("skip_verify") {
+		if _, err := strconv.ParseBool(cmp.Or(parameters.Get("skip_verify"), "false")); err != nil {
+			return nil, errors.New("redis: invalid skip_verify boolean")
+		}
+		parameters.Del("skip_verify")
+		u.RawQuery = parameters.Encode()
+	}
+	return redis.ParseClusterURL(u.String())
+}
+
 func (s *servers) clusterClient() (*redis.ClusterClient, error) {
-	all, err := clientOptions(s.addresses[:1], redis.ParseClusterURL)
+	all, err := clientOptions(s.addresses[:1], parseClusterURL)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +156,7 @@ func (s *servers) clusterClient() (*redis.ClusterClient, error) {
 	for _, other := range s.addresses[1:] {
 		o.Addrs = append(o.Addrs, other.String())
 	}
-	o.TLSConfig = s.tlsConfig(s.addresses[0])
+	o.Dialer = s.dialer(s.addresses[0], o.DialTimeout)
 	o.ContextTimeoutEnabled = true
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	return redis.NewClusterClient(o), nil
@@ -151,27 +168,4 @@ func (s *servers) drain(locker *redislock.Locker) {
 	ctx, cancel := context.WithTimeout(context.Background(), max(2*time.Second, 2*s.nodeTimeout.value))
 	defer cancel()
 	_ = locker.Drain(ctx) // what is left on an unreachable server expires
-}
-
-// explain adds an exit status and advice to an error from the library.
-func (s *servers) explain(err error) error {
-	status := statusOf(err)
-	var reply redis.Error
-	switch {
-	case status == statusUsage:
-		err = s.withLockName(err)
-	case status == statusNoRedis && !errors.As(err, &reply):
-		advice := errors.Join(s.diagnoseTLS(context.Background())...)
-		err = errors.Join(err, cmp.Or(advice, fmt.Errorf("no answer from %s: set REDIS_URL or -redis if that is wrong", s)))
-	}
-	return withStatus(status, err)
-}
-
-// withLockName replaces the operation and key in err with the name of the lock.
-func (s *servers) withLockName(err error) error {
-	var cause *redislock.Error
-	if !errors.As(err, &cause) {
-		return err
-	}
-	return fmt.Errorf("%q: %w", strings.TrimPrefix(cause.Key, s.prefix), cause.Err)
 }

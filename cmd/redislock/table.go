@@ -20,11 +20,8 @@ const (
 	maxColumnWidth = 80
 )
 
-// tableLines formats locks as a table, or as one line if there are none.
+// tableLines formats locks as a table.
 func tableLines(infos []redislock.Info, now time.Time) []string {
-	if len(infos) == 0 {
-		return []string{"no name is taken"}
-	}
 	rows := [][]string{{"NAME", "HELD BY", "FOR", "LEASE", "WAITING"}}
 	for _, info := range infos {
 		info.Metadata = truncate(sanitize(info.Metadata), maxMetadataWidth)

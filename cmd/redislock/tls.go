@@ -7,7 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
+	"net"
 	"regexp"
 	"slices"
 	"sync"
@@ -18,46 +18,45 @@ import (
 	"github.com/redislock/redislock"
 )
 
-func (s *servers) hasTLSFlags() bool { return s.caCert != "" || s.cert != "" || s.key != "" }
+func (s *servers) hasTLSFlags() bool {
+	c := &s.certificates
+	return c.caFile != "" || c.certFile != "" || c.keyFile != ""
+}
 
-// loadCertificates reads the files named by -cacert, -cert and -key.
+// loadCertificates validates -cacert, -cert and -key, and reads their files.
 func (s *servers) loadCertificates() error {
-	s.baseTLS = &tls.Config{MinVersion: tls.VersionTLS12}
+	c := &s.certificates
 	verifies := func(a address) bool { return a.usesTLS() && !a.skipsVerification() }
 	switch {
 	case s.hasTLSFlags() && !slices.ContainsFunc(s.addresses, address.usesTLS):
 		return usageErrorf("-cacert, -cert and -key need a TLS address: use rediss://")
-	case s.caCert != "" && !slices.ContainsFunc(s.addresses, verifies):
+	case c.caFile != "" && !slices.ContainsFunc(s.addresses, verifies):
 		return usageErrorf("-cacert and skip_verify exclude each other")
-	case s.key != "" && s.cert == "":
+	case c.keyFile != "" && c.certFile == "":
 		return usageErrorf("-key needs -cert")
 	}
-	if s.caCert != "" {
-		pem, err := os.ReadFile(s.caCert)
-		if err != nil {
-			return usageErrorf("-cacert: %w", maskPath(err))
-		}
-		s.baseTLS.RootCAs = x509.NewCertPool()
-		if !s.baseTLS.RootCAs.AppendCertsFromPEM(pem) {
-			return usageErrorf("-cacert: %s contains no PEM certificate", s.caCert)
-		}
-	}
-	if s.cert != "" {
-		pair, err := tls.LoadX509KeyPair(s.cert, cmp.Or(s.key, s.cert))
-		if err != nil {
-			return usageErrorf("-cert and -key: %w", maskPath(err))
-		}
-		s.baseTLS.Certificates = []tls.Certificate{pair}
+	if err := c.load(); err != nil {
+		return withStatus(statusUsage, err)
 	}
 	return nil
 }
 
-// tlsConfig returns the TLS configuration for a, or nil if a does not use TLS.
+// dialer returns the default dialer of go-redis, except that each connection
+// gets a new TLS configuration for a.
+func (s *servers) dialer(a address, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		o := &redis.Options{DialTimeout: cmp.Or(timeout, 5*time.Second), TLSConfig: s.tlsConfig(a)}
+		return redis.NewDialer(o)(ctx, network, addr)
+	}
+}
+
+// tlsConfig returns the TLS configuration for a new connection to a, or nil if
+// a does not use TLS.
 func (s *servers) tlsConfig(a address) *tls.Config {
 	if !a.usesTLS() {
 		return nil
 	}
-	config := s.baseTLS.Clone()
+	config := s.certificates.config()
 	config.ServerName = a.url.Hostname()
 	config.InsecureSkipVerify = a.skipsVerification()
 	return config
@@ -123,16 +122,24 @@ func (s *servers) diagnose(ctx context.Context, a address) error {
 	speaksTLS := errors.As(err, &untrusted) || err == nil || wantsCert
 
 	switch {
+	case !speaksTLS && pingReply.MatchString(reply) && s.hasTLSFlags():
+		return fmt.Errorf("%s does not use TLS: use redis://, without -cacert, -cert and -key", a)
 	case !speaksTLS && pingReply.MatchString(reply):
 		return fmt.Errorf("%s does not use TLS: use redis:// instead of rediss://", a)
 	case speaksTLS && !a.usesTLS():
 		return fmt.Errorf("%s requires TLS: use rediss:// instead of redis://", a)
+	case errors.As(err, new(x509.HostnameError)):
+		return fmt.Errorf("%s: %w; connect by a name that its certificate has", a, err)
+	case errors.As(err, new(x509.CertificateInvalidError)):
+		return fmt.Errorf("%s: %w; check its certificate, and the clock of this machine", a, err)
+	case untrusted != nil && s.certificates.caFile != "":
+		return fmt.Errorf("%s: %w; the file of -cacert must have the CA of its certificate", a, err)
 	case untrusted != nil:
 		return fmt.Errorf("%s: %w; a private CA needs -cacert", a, err)
 	case !speaksTLS, err == nil, errors.Is(err, context.DeadlineExceeded):
 		return nil
-	case s.cert == "":
+	case s.certificates.certFile == "":
 		return fmt.Errorf("%s requires a client certificate: set -cert and -key", a)
 	}
-	return fmt.Errorf("%s rejected the client certificate: %w", a, err)
+	return fmt.Errorf("%s rejected the client certificate: %w; check that -cert is valid, and from a CA that the server trusts", a, err)
 }

@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -77,6 +78,10 @@ func TestMutualTLS(t *testing.T) {
 		{"rediss://" + addr, "", 69, "needs -cacert"},
 		{"rediss://" + addr, "-cacert ca.crt", 69, "requires a client certificate"},
 		{"rediss://" + addr, "-cacert ca.crt -cert stranger.crt -key stranger.key", 69, "rejected the client certificate"},
+		{"rediss://" + addr, "-cacert stranger.crt", 69, "the file of -cacert must have the CA"},
+		{"rediss://" + strings.Replace(addr, "127.0.0.1", "localhost", 1), all, 69, "connect by a name that its certificate has"},
+		{server.Addr(), all, 69, "use redis://, without -cacert"},
+		{addr, "-cert client.crt", 64, "without -key"},
 		{"redis://" + addr, "", 69, "requires TLS: use rediss://"},
 		{"rediss://" + server.Addr(), "", 69, "redislock: " + server.Addr() + " does not use TLS"},
 		{addr, "-cacert missing", 64, "no such file"},

@@ -24,6 +24,7 @@ func watch(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
+	pattern := strings.Join(args.all(), "")
 	var (
 		table liveTable
 		log   changeLog
@@ -31,17 +32,20 @@ func watch(o *options, args arguments) error {
 	)
 	for first := true; ; first = false {
 		start := time.Now()
-		infos, err := o.collect(locker, args)
+		infos, err := o.collect(locker, pattern)
 		switch {
 		case err == nil:
 			pause = watchPause(time.Since(start))
 		case first:
 			return err // only later failures are retried
 		}
-		if isTerminal(os.Stdout) {
-			table.draw(infos, err, pause)
+		if first {
+			o.servers.warnOfPartialList()
+		}
+		if lines := o.listing(infos, pattern); isTerminal(os.Stdout) {
+			table.draw(lines, err, pause)
 		} else {
-			log.print(infos, err)
+			log.print(infos, lines, err)
 		}
 		time.Sleep(pause)
 	}
@@ -52,12 +56,11 @@ type liveTable struct {
 	drawn int // lines to erase
 }
 
-func (t *liveTable) draw(infos []redislock.Info, err error, pause time.Duration) {
+func (t *liveTable) draw(lines []string, err error, pause time.Duration) {
 	width, height, sizeErr := term.GetSize(int(os.Stdout.Fd()))
 	if sizeErr != nil || width <= 0 || height <= 0 {
 		width, height = 80, 24
 	}
-	lines := tableLines(infos, time.Now())
 	if err != nil {
 		lines = strings.Split(maskQuoted(err.Error()), "\n")
 	}
@@ -84,7 +87,7 @@ type changeLog struct {
 	printed bool
 }
 
-func (c *changeLog) print(infos []redislock.Info, err error) {
+func (c *changeLog) print(infos []redislock.Info, lines []string, err error) {
 	if err != nil {
 		warnf("%v", err)
 		return
@@ -92,11 +95,14 @@ func (c *changeLog) print(infos []redislock.Info, err error) {
 	now := make([]redislock.Info, len(infos))
 	for i, info := range infos {
 		info.TTL = 0 // differs in every listing
+		if info.Shared {
+			info.Metadata = "" // is that of the holder who renewed last
+		}
 		now[i] = info
 	}
 	if c.printed && reflect.DeepEqual(now, c.last) {
 		return
 	}
-	fmt.Printf("%s\n%s\n\n", time.Now().Format(time.DateTime), strings.Join(tableLines(infos, time.Now()), "\n"))
+	fmt.Printf("%s\n%s\n\n", time.Now().Format(time.DateTime), strings.Join(lines, "\n"))
 	c.last, c.printed = now, true
 }

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+)
+
+// The limits of the pause between two checks of the credentials, which is a
+// third of the TTL otherwise.
+const (
+	minCredentialsPause = 100 * time.Millisecond
+	maxCredentialsPause = 5 * time.Second
+)
+
+// watchCredentials returns a context that ends once Redis has rejected the
+// credentials for one TTL, unless stop was called. The cause is the error to
+// exit with.
+//
+// The library's waiter outlasts rejected credentials, because a program can
+// renew them. This process cannot renew its environment. Waiting on, it would
+// look like a standby to its service manager, and never take over.
+func (r *runner) watchCredentials(parent context.Context) (_ context.Context, stop func()) {
+	ctx, giveUp := context.WithCancelCause(parent)
+	watching, stopWatching := context.WithCancel(parent)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := r.awaitRejection(watching); watching.Err() == nil {
+			giveUp(fmt.Errorf("the wait is given up, since the credentials have been rejected for %s: %w", &r.ttl, err))
+		}
+	})
+	return ctx, func() {
+		stopWatching()
+		wg.Wait()
+	}
+}
+
+// awaitRejection returns a rejection that has lasted for one TTL, or nil when
+// ctx ends. Only a reply resets the clock: a server that refuses a certificate
+// often resets the connection before its reason can be read.
+func (r *runner) awaitRejection(ctx context.Context) error {
+	pause := min(max(r.ttl.value/3, minCredentialsPause), maxCredentialsPause)
+	var since time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+		switch err := r.tryCredentials(ctx); {
+		case err == nil:
+			since = time.Time{}
+		case !isRejection(err):
+		case since.IsZero():
+			since = time.Now()
+			r.notices.addf("the credentials are rejected, and the wait is given up if that lasts for %s: %v",
+				&r.ttl, r.servers.withLockName(err))
+		case time.Since(since) >= r.ttl.value:
+			return err
+		}
+	}
+}
+
+// tryCredentials makes a request on the waiter's own connections, which stay
+// logged in after a password has changed. It returns nil if enough servers
+// reply.
+func (r *runner) tryCredentials(ctx context.Context) error {
+	names := r.names[:1]
+	if r.servers.cluster { // each name may be on another node
+		names = r.names
+	}
+	for _, name := range names {
+		var quorum interface{ Heard() bool }
+		if _, err := r.locker.Inspect(ctx, name); err != nil && !(errors.As(err, &quorum) && quorum.Heard()) {
+			return err
+		}
+	}
+	return nil
+}
+
+// outageRecord is the message that the library logs once for each outage that
+// a waiter sits out.
+const outageRecord = "redislock: waiting for a lock while Redis does not serve"
+
+// An outageHandler is a slog.Handler that turns outageRecord into a notice.
+type outageHandler struct{ r *runner }
+
+func (h outageHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (h outageHandler) WithAttrs([]slog.Attr) slog.Handler           { return h }
+func (h outageHandler) WithGroup(string) slog.Handler                { return h }
+
+func (h outageHandler) Handle(_ context.Context, record slog.Record) error {
+	if record.Message != outageRecord {
+		return nil
+	}
+	attrs := make(map[string]string)
+	for a := range record.Attrs {
+		attrs[a.Key] = a.Value.String()
+	}
+	h.r.notices.addf("still waiting for %q, although Redis does not serve: %s",
+		strings.TrimPrefix(attrs["key"], h.r.servers.prefix), attrs["error"])
+	return nil
+}
