@@ -9,8 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Completion gives Redis one second, so these tests do not share the machine
+// with the others.
+
 func TestCompletion(t *testing.T) {
-	t.Parallel()
 	url := startMiniredis(t)
 	startHolder(t, url, "order:42")
 	for line, want := range map[string]string{
@@ -36,7 +38,6 @@ func TestCompletion(t *testing.T) {
 // Each case types a line, Tab and Enter into a real shell. The lock is shown
 // only if the shell passed its name on as one literal word.
 func TestCompletionQuotesNames(t *testing.T) {
-	t.Parallel()
 	cases := []struct{ typed, name string }{
 		{"order:4", "order:42"},
 		{"order:1", "order:1;touch marker"},
@@ -71,7 +72,6 @@ func TestCompletionQuotesNames(t *testing.T) {
 }
 
 func TestCompletionOmitsUnsafeNames(t *testing.T) {
-	t.Parallel()
 	server := miniredis.RunT(t)
 	for _, name := range []string{"a\nb", "\x1b[2J", "-yes", "~root", "safe"} {
 		require.NoError(t, server.Set("lock:"+name, "token"))

@@ -108,8 +108,8 @@ func TestReaderIsNotSaidToWaitForReaders(t *testing.T) {
 	require.Contains(t, invoke(t, url, "run", "-shared", "-try", "a", "--", "true").stderr.String(), "waiters that came earlier go first")
 }
 
+// A server has one second to say what it is, so this test runs alone.
 func TestAdviceOnWrongDeployment(t *testing.T) {
-	t.Parallel()
 	sentinel, cluster := redisserver.StartSentinel(t, 1), redisserver.StartCluster(t, 3, 0)
 	elsewhere := cluster.Nodes()[0]
 	if elsewhere == cluster.Primary(t, "lock:a") {

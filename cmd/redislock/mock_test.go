@@ -19,6 +19,9 @@ type mockServer struct {
 	*miniredis.Miniredis
 	requests output // one line for each, in lower case
 	frozen   atomic.Bool
+	// rejecting makes every login fail. Changing the password of a running
+	// miniredis is a data race.
+	rejecting atomic.Bool
 }
 
 // startMock starts a mockServer, with TLS unless config is nil.
@@ -40,9 +43,13 @@ func startMock(t *testing.T, config *tls.Config) *mockServer {
 	}
 	t.Cleanup(m.Close)
 	require.NoError(t, m.Server().Register("READONLY", func(peer *server.Peer, _ string, _ []string) { peer.WriteOK() }))
-	m.Server().SetPreHook(func(_ *server.Peer, name string, args ...string) bool {
+	m.Server().SetPreHook(func(peer *server.Peer, name string, args ...string) bool {
 		stall()
 		_, _ = m.requests.Write([]byte(strings.ToLower(name+" "+strings.Join(args, " ")) + "\n"))
+		if m.rejecting.Load() && (name == "HELLO" || name == "AUTH") {
+			peer.WriteError("WRONGPASS invalid username-password pair or user is disabled.")
+			return true
+		}
 		return false
 	})
 	return m

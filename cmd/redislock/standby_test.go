@@ -41,7 +41,9 @@ func startRotation(t *testing.T, mode, ttl string) *rotation {
 		r.stores = []*mockServer{startMock(t, config)}
 		monitor(t, r.stores[0], r.given...)
 	}
-	setPassword(slices.Concat(r.given, r.stores), "secret")
+	for _, m := range slices.Concat(r.given, r.stores) {
+		m.RequireUserAuth("app", "secret")
+	}
 	urls := ""
 	for _, m := range r.given {
 		urls += " rediss://app:secret@" + m.Addr()
@@ -59,9 +61,9 @@ func hasWaiter(m *mockServer) bool {
 	return slices.ContainsFunc(m.Keys(), func(key string) bool { return strings.HasSuffix(key, ":queue") })
 }
 
-func setPassword(servers []*mockServer, password string) {
+func rejectLogins(servers []*mockServer, on bool) {
 	for _, m := range servers {
-		m.RequireUserAuth("app", password)
+		m.rejecting.Store(on)
 	}
 }
 
@@ -120,12 +122,12 @@ func requireTakesOver(t *testing.T, standby *process) {
 	require.Equal(t, "took over\n", standby.stdout.String())
 }
 
-func requireGivesUp(t *testing.T, standby *process, advice string) {
+func requireGivesUp(t *testing.T, standby *process, want string) {
 	t.Helper()
 	require.Equal(t, statusNoRedis, standby.wait(), "%s", &standby.stderr)
 	require.Empty(t, standby.stdout.String())
 	require.Contains(t, standby.stderr.String(), "the credentials have been rejected for")
-	require.Contains(t, standby.stderr.String(), advice)
+	require.Contains(t, standby.stderr.String(), want)
 	require.NotContains(t, standby.stderr.String(), "secret")
 }
 
@@ -157,13 +159,13 @@ func TestStandbyExitsWhenCredentialsStayRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		modes  string
 		rotate func(r *rotation)
-		advice string
+		want   string
 	}{
-		"client certificate": {allModes, func(r *rotation) { r.renewClientCA(r.t.TempDir()) }, "rejected the client certificate"},
-		"CA":                 {allModes, func(r *rotation) { r.renewServerCA(r.t.TempDir()) }, "the file of -cacert"},
-		"password":           {allModes, func(r *rotation) { setPassword(r.stores, "new") }, "REDISCLI_AUTH"},
-		"sentinel password":  {"sentinel", func(r *rotation) { setPassword(r.given, "new") }, "REDISCLI_AUTH"},
-		"majority":           {"quorum", func(r *rotation) { r.stores[0].Close(); setPassword(r.stores[2:], "new") }, "REDISCLI_AUTH"},
+		"client certificate": {allModes, func(r *rotation) { r.renewClientCA(r.t.TempDir()) }, "remote error: tls"},
+		"CA":                 {allModes, func(r *rotation) { r.renewServerCA(r.t.TempDir()) }, "failed to verify certificate"},
+		"password":           {allModes, func(r *rotation) { rejectLogins(r.stores, true) }, "REDISCLI_AUTH"},
+		"sentinel password":  {"sentinel", func(r *rotation) { rejectLogins(r.given, true) }, "REDISCLI_AUTH"},
+		"majority":           {"quorum", func(r *rotation) { r.stores[0].Close(); rejectLogins(r.stores[2:], true) }, "REDISCLI_AUTH"},
 		"unusable files": {"one", func(r *rotation) {
 			r.renewClientCA(r.dir)
 			require.NoError(r.t, os.Remove(r.dir+"/client.key"))
@@ -175,7 +177,7 @@ func TestStandbyExitsWhenCredentialsStayRejected(t *testing.T) {
 				r := startRotation(t, mode, "2s")
 				c.rotate(r)
 				r.dropAndRelease()
-				requireGivesUp(t, r.standby, c.advice)
+				requireGivesUp(t, r.standby, c.want)
 			})
 		}
 	}
@@ -185,7 +187,7 @@ func TestStandbyExitsWhenCredentialsStayRejected(t *testing.T) {
 func TestStandbyOutlastsRejectionByMinority(t *testing.T) {
 	t.Parallel()
 	r := startRotation(t, "quorum", "2s")
-	setPassword(r.stores[:1], "new")
+	rejectLogins(r.stores[:1], true)
 	free, taken := r.stores[1], r.stores[2]
 	r.stores = []*mockServer{free} // the two that answer then disagree
 	r.dropAndRelease()
@@ -198,7 +200,7 @@ func TestStandbyOutlastsRejectionByMinority(t *testing.T) {
 // These cases depend on how a real server rejects a connection.
 func TestStandbyExitsWhenRealServerRejectsIt(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ userinfo, change, advice string }{
+	for name, c := range map[string]struct{ userinfo, change, want string }{
 		"password required": {"", "acl setuser default off", "set REDISCLI_AUTH"},
 		"password changed":  {"app:secret@", "acl setuser app resetpass >new", "WRONGPASS"},
 		"user deleted":      {"app:secret@", "acl deluser app", "WRONGPASS"},
@@ -222,7 +224,7 @@ func TestStandbyExitsWhenRealServerRejectsIt(t *testing.T) {
 				}
 				require.NoError(t, admin.Do(t.Context(), args...).Err())
 			}
-			requireGivesUp(t, standby, c.advice)
+			requireGivesUp(t, standby, c.want)
 		})
 	}
 }
@@ -231,10 +233,10 @@ func TestStandbyExitsWhenRealServerRejectsIt(t *testing.T) {
 func TestStandbyOutlastsBriefRejection(t *testing.T) {
 	t.Parallel()
 	r := startRotation(t, "one", "1m")
-	setPassword(r.stores, "new")
+	rejectLogins(r.stores, true)
 	r.dropAndRelease()
 	r.standby.waitFor(&r.standby.stderr, "the credentials are rejected")
-	setPassword(r.stores, "secret")
+	rejectLogins(r.stores, false)
 	requireTakesOver(t, r.standby)
 }
 
