@@ -38,6 +38,10 @@ func (s *servers) withLockName(err error) error {
 	return fmt.Errorf("%q: %w", strings.TrimPrefix(cause.Key, s.prefix), cause.Err)
 }
 
+// compareMasterName is the library's advice if the sentinels do not know the
+// primary.
+const compareMasterName = "compare MasterName with"
+
 // inFlags rewrites the library's advice, which names its Go API. It drops the
 // choice of a client, which advise covers.
 var inFlags = strings.NewReplacer(
@@ -48,6 +52,7 @@ var inFlags = strings.NewReplacer(
 	"WithLimit on a quorum", "-limit on a quorum",
 	"set WithNodeTimeout", "set -node-timeout",
 	"with WithNodeTimeout", "with -node-timeout",
+	compareMasterName, "compare -sentinel with",
 	"into WithPrefix", "into -prefix",
 	"in redis.FailoverOptions, set ReadTimeout", "in the URL, set read_timeout",
 	" and keep DialTimeout above it", "",
@@ -97,6 +102,8 @@ func (s *servers) advise(err error) error {
 		return errors.New("a password is needed: set REDISCLI_AUTH, or put it in the URL")
 	case hasReply(err, wrongPassword):
 		return errors.New("check the user and password in the URL; if it has no password, check REDISCLI_AUTH")
+	case strings.Contains(err.Error(), compareMasterName):
+		return nil
 	}
 	var silent []string
 	for _, g := range s.greet() {
@@ -104,8 +111,6 @@ func (s *servers) advise(err error) error {
 			return advice
 		}
 		switch {
-		case g.mode == modeSentinel && errors.Is(err, redis.Nil):
-			return fmt.Errorf("%s monitors no primary named %q: SENTINEL MASTERS lists the names", g, s.sentinel)
 		case g.role == "replica" && !s.cluster && hasReply(err, readOnly):
 			return fmt.Errorf("%s is a replica: give the address of its primary, or use -sentinel", g)
 		case !g.answered:

@@ -127,7 +127,7 @@ func TestAdviceOnWrongDeployment(t *testing.T) {
 		want        string
 	}{
 		{"SENTINEL", all, 69, "SENTINEL is a sentinel: use -sentinel NAME"},
-		{"SENTINEL", "-sentinel typo ls", 69, `monitors no primary named "typo"`},
+		{"SENTINEL", "-sentinel typo ls", 69, "compare -sentinel with"},
 		{"PRIMARY", "-sentinel primary ls", 69, "PRIMARY is not a sentinel"},
 		{"PRIMARY", "-cluster ls,-cluster check", 69, "leave out -cluster"},
 		{"NODE", "check,show a,run a -- true", 69, "use -cluster"},
@@ -143,7 +143,7 @@ func TestAdviceOnWrongDeployment(t *testing.T) {
 			p := invoke(t, expand(c.urls), strings.Fields(line)...)
 			require.Equal(t, c.status, p.wait(), "%s: %s: %s", c.urls, line, &p.stderr)
 			require.Contains(t, p.stderr.String(), expand(c.want), line)
-			require.NotRegexp(t, `redis\.New|NewQuorum|With[A-Z]|secret|no answer from `+expand("(PRIMARY|SENTINEL)"), p.stderr.String(), line)
+			require.NotRegexp(t, `redis\.New|NewQuorum|With[A-Z]|announced|secret|no answer from `+expand("(PRIMARY|SENTINEL)"), p.stderr.String(), line)
 		}
 	}
 }
