@@ -34,6 +34,8 @@ type Conn struct {
 	peer     *Conn // the server's end; nil on the server
 	isClient bool
 	once     sync.Once
+
+	forgotten bool // guarded by net.mu
 }
 
 // Read blocks until data arrives and copies it into b.
@@ -43,7 +45,7 @@ func (c *Conn) Read(b []byte) (int, error) { return c.in.read(b) }
 func (c *Conn) Write(b []byte) (int, error) {
 	var until <-chan struct{}
 	if c.isClient {
-		switch f := c.net.fateOf(b); f.Kind {
+		switch f := c.net.fateOf(c, b); f.Kind {
 		case LateRequest:
 			until = f.Until
 		case CutRequest:

@@ -153,6 +153,22 @@ func TestCutClosesBothEnds(t *testing.T) {
 	})
 }
 
+func TestForgottenConnectionClosesAtItsNextWrite(t *testing.T) {
+	onNetwork(t, func(t *testing.T, n *memnet.Network, c *client) {
+		c.send(t, "a")
+		n.Forget()
+		c.requireLine(t, "a", 0)
+		require.NoError(t, c.SetWriteDeadline(time.Time{}), "the client must not notice")
+		c.send(t, "b")
+		_, err := c.lines.ReadByte()
+		require.ErrorIs(t, err, io.EOF)
+
+		c = connect(t, n)
+		c.send(t, "c")
+		c.requireLine(t, "c", 0)
+	})
+}
+
 func TestRefusedConnections(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *memnet.Network, c *client) {
 		n.Refuse(true)

@@ -97,6 +97,16 @@ func (n *Network) Cut() {
 	}
 }
 
+// Forget makes each open connection close at its client's next write, which is
+// lost. Until then, neither end notices anything.
+func (n *Network) Forget() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.conns {
+		c.forgotten = true
+	}
+}
+
 // Open returns the number of open client connections.
 func (n *Network) Open() int {
 	n.mu.Lock()
@@ -152,8 +162,11 @@ func (n *Network) arrival(now time.Time) time.Time {
 	return now.Add(n.latency())
 }
 
-func (n *Network) fateOf(request []byte) Fate {
+func (n *Network) fateOf(c *Conn, request []byte) Fate {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if c.forgotten {
+		return Fate{Kind: CutRequest}
+	}
 	return n.fate(request)
 }
