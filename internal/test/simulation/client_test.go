@@ -5,6 +5,7 @@ import (
 	"net"
 	"reflect"
 	"slices"
+	"sync"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
@@ -84,6 +85,26 @@ func (p *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 		}
 	}
 	panic("no server at " + addr)
+}
+
+// forgetConnections fills the pools, as the application's own commands would,
+// and has a gateway forget every connection. Then it makes a first request.
+func (p *process) forgetConnections(f *fault) {
+	var wg sync.WaitGroup
+	for _, client := range p.clients {
+		for range 1 + int(8*f.Strength) {
+			wg.Go(func() { client.Exists(context.Background(), lockPrefix+busyName) })
+		}
+	}
+	wg.Wait()
+	for i, l := range p.links {
+		if f.affects(i) {
+			l.net.Forget()
+		}
+	}
+	if p.plan.Role != ticksRole {
+		p.newWorker(p.id+".first").steadyCall(request{names: []string{secondName}, ttl: p.plan.TTL}, deadlineLimit)
+	}
 }
 
 // clocksOf returns the clocks that lk uses to expire its leases.

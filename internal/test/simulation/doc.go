@@ -18,7 +18,7 @@
 //   - a release invents no loss, and hides none unless a reply was dropped;
 //   - a free lock reaches a waiter within the poll interval;
 //   - a call returns within 50 ms of the end of its context;
-//   - no orphaned lock, ticket or subscription remains.
+//   - no orphaned lock, ticket, subscription or goroutine remains.
 //
 // Mixed, flaky, laptop, reshard and operator worlds run random operations, which
 // may cause long delays. The others have steady workloads and require progress:
@@ -32,6 +32,30 @@
 //	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins
 //	standby   after faults, every tick is completed once and somebody leads
+//	recovery  after disturbances, everything is back to normal
+//
+// # Recovery
+//
+// A recovery world has worker pools and calls that arrive at a rate, in unequal
+// processes and with every kind of limit. Its load fits in plain order, although
+// a call may use up to 90% of its limit. Then come faults, slow sections,
+// impatient calls or a burst. The settling time is 15 s plus twice the longest
+// limit, and one lease more after a failover or the death of a process. In the
+// calm phase that follows:
+//
+//   - no call fails, and one without a limit waits no longer than the others;
+//   - waiters are served promptly and in plain order;
+//   - no name is taken for longer than a call lasts;
+//   - the library has no more goroutines than before.
+//
+// Some guarantees hold during the disturbance too:
+//
+//   - a few impatient calls make no other call fail;
+//   - a call that has seen the lock held does not give up before its limit;
+//   - nor does a call that meets a forgotten connection or a moving slot;
+//   - a finished tick is recorded if Redis is back within the lease.
+//
+// # Reproducing a world
 //
 // Under go test, scheduling varies between runs. The simulate command makes
 // each seed exactly reproducible.

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -29,9 +30,17 @@ const (
 	faultRefuse    faultKind = "refuse"     // connections are closed and refused
 	faultPartition faultKind = "partition"  // nothing arrives in either direction
 	faultDeaf      faultKind = "deaf"       // nothing arrives from the server
+	faultForget    faultKind = "forget"     // open connections are closed at their next request
 	faultFreeze    faultKind = "freeze"     // the process and its clocks stop
 	faultPanic     faultKind = "panic"      // a client hook sometimes panics
 	faultKill      faultKind = "kill"       // the process dies
+)
+
+// Faults of the workload of a recovery world.
+const (
+	faultSlowWork  faultKind = "slow work" // sections take five times as long
+	faultImpatient faultKind = "impatient" // five more calls, which give up long before their turn
+	faultBurst     faultKind = "burst"     // ten times as many calls as the name can serve
 )
 
 // Faults of the host that all processes share. They need separate wall and
@@ -47,6 +56,9 @@ var stepWallClock func(time.Duration)
 // Faults of a server.
 const (
 	faultBusy       faultKind = "busy"        // scripts fail with BUSY
+	faultLoading    faultKind = "loading"     // scripts fail with LOADING
+	faultUnfamiliar faultKind = "unfamiliar"  // scripts fail in words that no Redis uses
+	faultNoWrites   faultKind = "no writes"   // their writes fail with a plain ERR
 	faultFlush      faultKind = "flush"       // scripts are flushed repeatedly
 	faultRestart    faultKind = "restart"     // it restarts with its data
 	faultWipe       faultKind = "wipe"        // it restarts without data
@@ -54,7 +66,17 @@ const (
 	faultClockBack  faultKind = "clock back"  // by up to half an hour
 	faultClockAhead faultKind = "clock ahead" // by up to an hour
 	faultMove       faultKind = "move"        // cluster slots move repeatedly
+	faultMigrate    faultKind = "migrate"     // they move slowly, and scripts with several keys fail
 )
+
+// refusals are the error replies of the faults that make a server refuse.
+var refusals = map[faultKind]string{
+	faultBusy:       "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+	faultLoading:    "LOADING Redis is loading the dataset in memory",
+	faultUnfamiliar: "UNAVAILABLE this shard is under maintenance",
+	faultNoWrites:   "ERR Script attempted to execute a write command while the cluster is down and readonly",
+	faultMigrate:    "TRYAGAIN Multiple keys request during rehashing of slot",
+}
 
 // longestFault is shorter than the library's cleanup window. A request that is
 // delayed for longer may leave a lock until its lease ends.
@@ -101,10 +123,16 @@ func (w *world) inject(f *fault) {
 			w.checker.hostAdjusted()
 			stepWallClock(-scale(2*time.Hour, f.Strength))
 		}
-	case faultBusy:
+	case faultSlowWork:
+		w.slowSpells.Add(1)
+		defer w.slowSpells.Add(-1)
+		sleep(w.ctx, f.Length)
+	case faultImpatient, faultBurst:
+		w.addCalls(f)
+	case faultBusy, faultLoading, faultUnfamiliar, faultNoWrites, faultMigrate:
 		for _, s := range servers {
-			s.busy.Add(1)
-			defer s.busy.Add(-1)
+			s.refusing[f.Kind].Add(1)
+			defer s.refusing[f.Kind].Add(-1)
 		}
 		w.disturb(w.processes, f)
 	case faultFlush:
@@ -172,6 +200,17 @@ func (w *world) disturb(processes []*process, f *fault) {
 		})
 	case faultMove:
 		w.moveSlots(f)
+	case faultMigrate:
+		sleep(w.ctx, f.Length)
+		for n := range w.plan.Names {
+			w.move(nameOf(n), (w.slots.owner(lockPrefix+nameOf(n))+1)%len(w.servers))
+		}
+	case faultForget:
+		var wg sync.WaitGroup
+		for _, p := range processes {
+			wg.Go(func() { p.forgetConnections(f) })
+		}
+		wg.Wait()
 	default:
 		sleep(w.ctx, f.Length)
 	}

@@ -76,8 +76,8 @@ var vectors = []struct {
 }
 
 // TestScriptsRunAsOnRedis compares a simulated server with a real one. They
-// also differ in that slots move atomically, without ASK or TRYAGAIN, and that
-// a replica is a snapshot.
+// also differ in that the keys of a slot move together, without ASK, and that a
+// replica is a snapshot.
 func TestScriptsRunAsOnRedis(t *testing.T) {
 	w := newWorld(plan{Clocks: []clockPlan{{Rate: 1}}}, new(heartbeat))
 	net := memnet.New(w.servers[0].serve)

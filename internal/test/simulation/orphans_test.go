@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"bytes"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -80,4 +82,20 @@ func (c *checker) checkLeftovers(s snapshot, subscriptions []string) {
 	for _, channel := range subscriptions {
 		c.fail(c.record(""), "%s still has a subscriber", channel)
 	}
+}
+
+// libraryGoroutines counts the goroutines of the library and its clients, apart
+// from those of their callers.
+func libraryGoroutines() (n int) {
+	stacks := make([]byte, 256<<10)
+	for runtime.Stack(stacks, true) == len(stacks) {
+		stacks = make([]byte, 4*len(stacks))
+	}
+	for stack := range bytes.SplitSeq(stacks, []byte("\n\n")) {
+		mentions := func(text string) bool { return bytes.Contains(stack, []byte(text)) }
+		if mentions("synctest bubble") && !mentions("/simulation.") && !mentions("miniredis") {
+			n++
+		}
+	}
+	return n
 }

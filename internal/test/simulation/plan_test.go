@@ -45,9 +45,12 @@ type processPlan struct {
 	Pause   time.Duration // between sections, or between arrivals
 	Hold    time.Duration // longest section
 	TTL     time.Duration // longest lease
-	Timeout time.Duration // of each call in an overload or stall world
+	Timeout time.Duration // of each call in an overload, stall or recovery world
 	After   time.Duration // work that follows each section, within Timeout
 	Stall   time.Duration // the length of one slow section, or 0
+	Modes   []mode        // replace the plan's, unless nil
+	Role    role          // in a recovery world
+	Limits  []limit       // likewise; each worker picks one
 }
 
 // A mode says how a lock is held. The zero mode is exclusive.
@@ -87,6 +90,14 @@ func (p *plan) tags() []string {
 	tags := []string{string(p.Kind), string(p.Deployment)}
 	if p.Hooks {
 		tags = append(tags, "hooks")
+	}
+	if p.Kind == recoveryWorld && len(p.Faults) == 1 {
+		tags = append(tags, "alone")
+	}
+	for _, f := range p.Faults {
+		if !slices.Contains(tags, string(f.Kind)) {
+			tags = append(tags, string(f.Kind))
+		}
 	}
 	switch {
 	case slices.ContainsFunc(p.Modes, func(m mode) bool { return m.Limit > 0 }):

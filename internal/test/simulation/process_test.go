@@ -3,11 +3,12 @@ package simulation
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
@@ -22,7 +23,7 @@ type process struct {
 	ctx     context.Context // ends with the world, a shutdown or a kill
 	cancel  context.CancelFunc
 	links   []*link // by server
-	clients []io.Closer
+	clients []redis.UniversalClient
 	locker  *redislock.Locker
 	dials   atomic.Int64
 
@@ -164,7 +165,7 @@ func (p *process) applyFaults() {
 		}
 	}
 	if killed {
-		p.cancel()
+		p.close() // also ends the calls that have no limit
 	}
 }
 

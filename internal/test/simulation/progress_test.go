@@ -37,11 +37,19 @@ func (p *plan) handoffLimit() time.Duration {
 	return limit
 }
 
+// backToPlainOrder reports whether a recovery world must serve its waiters as a
+// hot world does. The checker cannot tell which name a set is waiting for.
+func (w *world) backToPlainOrder() bool {
+	return w.plan.Kind == recoveryWorld && w.plan.steady(w.age()) &&
+		!slices.ContainsFunc(w.plan.Processes, func(q processPlan) bool { return q.Role == setsRole })
+}
+
 // checkIdle checks that waiters that fit are served promptly. It must run
 // after every change to r.waiters or r.working.
 func (c *checker) checkIdle(r *record) {
 	p := &c.world.plan
-	if p.Kind != hotWorld && p.Kind != shutdownWorld || c.world.ctx.Err() != nil && r.idleSince.IsZero() {
+	if p.Kind != hotWorld && p.Kind != shutdownWorld && !c.world.backToPlainOrder() || c.world.ctx.Err() != nil && r.idleSince.IsZero() {
+		r.idleSince = time.Time{}
 		return
 	}
 	if idle := time.Since(r.idleSince); !r.idleSince.IsZero() && idle > p.handoffLimit() {
@@ -73,7 +81,7 @@ func (c *checker) checkOrder(r *record, winner *call) {
 	if p.Kind == stallWorld {
 		c.checkPlainOrder(r, winner)
 	}
-	if p.Kind != hotWorld && p.Kind != orderWorld || c.world.ctx.Err() != nil {
+	if p.Kind != hotWorld && p.Kind != orderWorld && !c.world.backToPlainOrder() || c.world.ctx.Err() != nil {
 		return
 	}
 	seen := make(map[*process]bool)

@@ -23,12 +23,13 @@ const (
 	outageWorld   worldKind = "outage"   // Redis is busy for much of a lease
 	setsWorld     worldKind = "sets"     // all workers try one set at once
 	standbyWorld  worldKind = "standby"  // processes share a scheduled job and an election
+	recoveryWorld worldKind = "recovery" // a load that fits is disturbed, and then left alone
 )
 
 // rotation assigns kinds to consecutive seeds. Those that vary most recur.
 var rotation = []worldKind{
-	mixedWorld, setsWorld, orderWorld, outageWorld, shutdownWorld, operatorWorld, hotWorld,
-	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld, standbyWorld,
+	mixedWorld, setsWorld, orderWorld, outageWorld, recoveryWorld, shutdownWorld, operatorWorld, hotWorld,
+	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld, standbyWorld, recoveryWorld,
 }
 
 var scenarios = map[worldKind]struct {
@@ -48,6 +49,7 @@ var scenarios = map[worldKind]struct {
 	outageWorld:   {(*plan).outage, (*worker).runLoop},
 	setsWorld:     {(*plan).sets, (*worker).runRaces},
 	standbyWorld:  {(*plan).standby, (*worker).runStandby},
+	recoveryWorld: {(*plan).recovery, (*worker).runSteady},
 }
 
 // deploy picks one of the given deployments, and clocks for its servers.
@@ -196,6 +198,9 @@ func (p *plan) hot(r rng) {
 	p.addProcesses(r, 1+r.IntN(8), processPlan{Workers: 3, Pause: pick(r, 0, hold), Hold: hold, TTL: 2 * time.Second})
 	if r.chance(0.3) { // a backlog in one process
 		p.Processes[0].Workers = 20
+		if r.chance(0.5) { // such as busy readers
+			p.Processes[0].Modes = p.Modes[len(p.Modes)-1:]
+		}
 	}
 	if p.Deployment == quorum && r.chance(0.4) {
 		p.Faults = []fault{{Kind: pick(r, faultRefuse, faultPartition), Length: p.Length, Process: all, Server: r.IntN(3)}}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,7 +27,7 @@ type redisServer struct {
 	id         int
 	clock      *clock
 	restarting atomic.Bool
-	busy       atomic.Int32 // number of active faultBusy
+	refusing   map[faultKind]*atomic.Int32 // counts the active faults of each kind in refusals
 	current    atomic.Pointer[instance]
 }
 
@@ -42,7 +43,10 @@ type instance struct {
 }
 
 func newRedisServer(w *world, id int, c *clock) *redisServer {
-	s := &redisServer{world: w, id: id, clock: c}
+	s := &redisServer{world: w, id: id, clock: c, refusing: make(map[faultKind]*atomic.Int32)}
+	for kind := range refusals {
+		s.refusing[kind] = new(atomic.Int32)
+	}
 	s.start(snapshot{})
 	return s
 }
@@ -104,11 +108,28 @@ func (i *instance) intercept(peer *server.Peer, cmd string, args ...string) (rep
 	case cmd == "CLUSTER" && i.slots != nil:
 		i.slots.reply(peer)
 		return true
+	case slices.Contains(writes, cmd):
+		return i.refuse(peer, faultNoWrites)
 	case cmd == "PUBLISH":
 		i.broadcast(args[0], args[1])
 	case cmd == "EVALSHA" || cmd == "EVAL":
 		i.eval(peer, cmd, args)
 		return true
+	}
+	return false
+}
+
+// writes are the commands with which scripts change keys.
+var writes = []string{"SET", "DEL", "PEXPIRE", "ZADD", "ZREM", "ZPOPMIN", "HSET", "HDEL"}
+
+// refuse replies with an error if a fault of one of the kinds is active, and
+// reports whether it did.
+func (s *redisServer) refuse(peer *server.Peer, kinds ...faultKind) bool {
+	for _, kind := range kinds {
+		if s.refusing[kind].Load() > 0 {
+			peer.WriteError(refusals[kind])
+			return true
+		}
 	}
 	return false
 }
@@ -120,8 +141,7 @@ func (i *instance) eval(peer *server.Peer, cmd string, args []string) {
 	if i.crashed || i.redirect(args[2], peer) {
 		return
 	}
-	if i.busy.Load() > 0 {
-		peer.WriteError("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
+	if i.refuse(peer, faultBusy, faultLoading, faultUnfamiliar) || args[1] != "1" && i.refuse(peer, faultMigrate) {
 		return
 	}
 	source := args[0]

@@ -37,7 +37,11 @@ type request struct {
 
 // newRequest returns a request for a random name in a random mode.
 func (w *worker) newRequest(ttl time.Duration) request {
-	return request{mode: pick(w.rng, w.world.plan.Modes...), names: []string{w.randomName()}, ttl: ttl}
+	modes := w.plan.Modes
+	if modes == nil {
+		modes = w.world.plan.Modes
+	}
+	return request{mode: pick(w.rng, modes...), names: []string{w.randomName()}, ttl: ttl}
 }
 
 func (c *call) options() []redislock.AcquireOption {
@@ -126,7 +130,7 @@ func (w *worker) acquiredAll(c *call, locks *redislock.Locks) (holds []*hold) {
 }
 
 // withLock runs fn under WithLock, or under WithLocks if r has several names.
-func (w *worker) withLock(ctx context.Context, r request, fn func(context.Context)) {
+func (w *worker) withLock(ctx context.Context, r request, fn func(context.Context)) error {
 	r.watchdog = true
 	c := w.checker.begin(w, "WithLock", r)
 	var holds []*hold
@@ -159,6 +163,7 @@ func (w *worker) withLock(ctx context.Context, r request, fn func(context.Contex
 			w.checker.released(h, err)
 		}
 	}
+	return err
 }
 
 // watch reports the end of h to the checker, until stop is called.

@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,8 @@ type world struct {
 	servers   []*redisServer
 	slots     *slotMap // nil unless the servers form a cluster
 	processes []*process
+
+	slowSpells atomic.Int32 // number of active faultSlowWork
 
 	mu     sync.Mutex
 	faults map[faultKind]int
@@ -68,6 +71,7 @@ func (w *world) run(ctx context.Context) {
 	w.ctx, w.stop = context.WithTimeout(ctx, w.plan.Length)
 	defer w.stop()
 	defer time.AfterFunc(w.plan.Length+maxOverrun, func() { abort(w.plan, time.Since(w.began), "does not end") }).Stop()
+	idle := libraryGoroutines()
 	var wg sync.WaitGroup
 	for _, p := range w.processes {
 		p.ctx, p.cancel = context.WithCancel(w.ctx)
@@ -76,12 +80,18 @@ func (w *world) run(ctx context.Context) {
 	for i := range w.plan.Faults {
 		wg.Go(func() { w.inject(&w.plan.Faults[i]) })
 	}
+	if w.plan.Kind == recoveryWorld {
+		wg.Go(w.watchRecovery)
+	}
 	wg.Wait()
 
 	time.Sleep(cleanupTime)
 	w.checker.checkWorkDone()
 	for _, s := range w.servers {
 		w.checker.checkLeftovers(s.snapshot(), s.subscriptions())
+	}
+	if n := libraryGoroutines() - idle; n > 0 {
+		w.checker.report("", "%d goroutines are left at the end", n)
 	}
 	for _, p := range w.processes {
 		p.close()
@@ -91,6 +101,9 @@ func (w *world) run(ctx context.Context) {
 	}
 	time.Sleep(2 * time.Second) // go-redis notices a closed client only on its next redial
 }
+
+// age returns the time since the world began.
+func (w *world) age() time.Duration { return time.Since(w.began) }
 
 // sleep waits for d or the end of ctx, and reports whether ctx is still live.
 func sleep(ctx context.Context, d time.Duration) bool {

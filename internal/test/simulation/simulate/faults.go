@@ -70,10 +70,11 @@ var faults = []fault{
 		{"internal/waitq/overload.go", "l.strikes >= overloadStrikes", "false"},
 	}},
 	{"an overloaded queue leaves no time for work after the lock", "overload", []patch{
-		{"internal/waitq/overload.go", "end.After(bestEnd)", "best == nil || bestEnd.Sub(now) < bestEnd.Sub(best.joined)/6"},
+		{"internal/waitq/order.go", "!end.Before(bestEnd)", "(bestEnd.IsZero() || end.Sub(now) >= end.Sub(w.joined)/6)"},
+		{"internal/waitq/order.go", " && !w.joined.Add(q.search.longest).Before(bestEnd)", ""},
 	}},
 	{"one slow holder counts as overload", "stall", []patch{
-		{"internal/waitq/overload.go", "!l.stuck", "true"},
+		{"internal/waitq/overload.go", "if l.stuck {", "if false {"},
 	}},
 	{"a backlog shuts other processes out of a semaphore", "hot,limited", []patch{
 		{"internal/waitq/shared.go", "fits := func(", "head.arrival = 1\nfits := func("},
@@ -97,6 +98,26 @@ var faults = []fault{
 		{"internal/waitq/failure.go", "callerSpecific && w.unbatched", "callerSpecific\nq.failures.healthy = w.next"},
 	}},
 
+	{"the calls that an overload passes over renew it", "recovery,slow work,alone", []patch{
+		{"internal/waitq/overload.go", "if !l.overloadedFor(w) {", "if true {"},
+	}},
+	{"a few impatient calls cost a process its turn", "recovery,impatient,alone", []patch{
+		{"internal/waitq/overload.go", "w == q.waiters.first ||", "true ||"},
+		{"internal/waitq/order.go", "end.Sub(w.joined) <= q.load.longestLimit()", "true"},
+	}},
+	{"cleanup gives up while Redis answers with errors", "recovery,loading", []patch{
+		{"internal/cleanup/cleaner.go", "cleared && !t.repeating", "!t.repeating"},
+	}},
+	{"an unfamiliar error ends a wait", "recovery,no writes", []patch{
+		{"internal/waitq/failure.go", "if transport.IsFinal(err) {", "if !transport.IsOutage(err) {"},
+	}},
+	{"an unfamiliar error leaves a finished tick unrecorded", "recovery,no writes", []patch{
+		{"once.go", "transport.IsFinal(err)", "!transport.IsOutage(err)"},
+	}},
+	{"forgotten connections count as an outage", "recovery,forget", []patch{
+		{"internal/waitq/failure.go", "w.pool.Explains(err)", "false"},
+	}},
+
 	{"simultaneous tries each take a part of a set", "sets,cluster", []patch{
 		{"acquireall.go", "s.opts.wait == 0", "false"},
 	}},
@@ -118,5 +139,8 @@ var faults = []fault{
 	}},
 	{"a reader passes a writer", "hot,single,shared", []patch{
 		{"lua/shared/acquire.lua", "then admit(sharing,", "then reader.place = 1 admit(sharing,"},
+	}},
+	{"busy readers starve a quorum's queued writer", "hot,quorum,shared", []patch{
+		{"internal/waitq/shared.go", "q.place == 0 && !served.admitted", "q.place == 0"},
 	}},
 }
