@@ -16,6 +16,7 @@ import (
 // metrics holds the instruments. Exported to Prometheus, their names match
 // those of redislockprom, so one dashboard and one set of alerts serve both.
 type metrics struct {
+	provider   metric.MeterProvider
 	attributes []attribute.KeyValue
 	label      func(name string) string // nil omits the name attribute
 
@@ -23,8 +24,6 @@ type metrics struct {
 	waited, stoodBy, heldFor                metric.Float64Histogram
 	acquisitions, acquired, ended, renewals metric.Int64Counter
 	extensions, undone, polling             metric.Int64Counter
-
-	jobs runningJobs
 
 	mu   sync.RWMutex
 	sets map[seriesKey]metric.MeasurementOption
@@ -51,10 +50,10 @@ func newMetrics(c *config) *metrics {
 		metric.WithDescription("Locks that this process holds."))
 	errs = append(errs, err)
 	m := &metrics{
+		provider:   c.meters,
 		attributes: c.attributes,
 		label:      c.label,
 		sets:       make(map[seriesKey]metric.MeasurementOption),
-		jobs:       runningJobs{byID: make(map[uint64]runningJob)},
 
 		held:    held,
 		waited:  seconds("redislock.wait", "Wait time of successful acquisitions, except for scheduled jobs and elections."),
@@ -72,7 +71,7 @@ func newMetrics(c *config) *metrics {
 	running, err := meter.Float64ObservableGauge("redislock.job.running", metric.WithUnit("s"),
 		metric.WithDescription("Time for which the oldest scheduled job in progress has been running."))
 	errs = append(errs, err)
-	_, err = meter.RegisterCallback(m.jobs.report(running), running)
+	_, err = meter.RegisterCallback(jobs.report(m, running), running)
 	if err := errors.Join(append(errs, err)...); err != nil {
 		otel.Handle(err) // an instrument that failed does nothing
 	}
@@ -87,7 +86,7 @@ func (m *metrics) observe(ctx context.Context, e redislock.Event) {
 		waited := m.waited
 		switch e.Purpose {
 		case redislock.PurposeTick:
-			m.jobs.begin(e.ID, m.attrs(e, none))
+			jobs.begin(jobID{m, e.ID}, m.attrs(e, none))
 			waited = m.stoodBy
 		case redislock.PurposeTerm:
 			waited = m.stoodBy
@@ -106,7 +105,7 @@ func (m *metrics) observe(ctx context.Context, e redislock.Event) {
 		m.extensions.Add(ctx, 1, m.attrs(e, none))
 	case redislock.EventReleased, redislock.EventNotHeld, redislock.EventLost, redislock.EventRevoked:
 		if e.Purpose == redislock.PurposeTick {
-			m.jobs.end(e.ID)
+			jobs.end(jobID{m, e.ID})
 		}
 		m.held.Add(ctx, -1, m.attrs(e, none))
 		m.heldFor.Record(ctx, e.Held.Seconds(), m.attrs(e, none))

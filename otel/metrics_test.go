@@ -1,6 +1,7 @@
 package redislockotel
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -8,7 +9,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/metric/noop"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/redislocktest"
@@ -80,6 +84,54 @@ func TestJobsAndTermsAreMeasuredApart(t *testing.T) {
 		require.Contains(t, tm.measured(t), "redislock.job.running{} 60")
 		observe(t.Context(), redislock.Event{Kind: redislock.EventReleased, ID: 3, Purpose: redislock.PurposeTick})
 		require.NotContains(t, strings.Join(tm.measured(t), " "), "redislock.job.running")
+	})
+}
+
+// uncomparable is a provider on which == panics.
+type uncomparable struct {
+	metric.MeterProvider
+	_ []int
+}
+
+func TestObserversDoNotHideEachOthersJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tm, other, wrapped := newTelemetry(), newTelemetry(), newTelemetry()
+		observers := []func(context.Context, redislock.Event){
+			other.observer(),
+			NewObserver(WithMeterProvider(uncomparable{MeterProvider: wrapped.meters})),
+			NewObserver(WithMeterProvider(uncomparable{MeterProvider: noop.NewMeterProvider()})),
+			tm.observer(),
+			tm.observer(WithAttributes(attribute.String("shop", "1"))),
+			tm.observer(),
+		}
+		for _, observe := range observers {
+			observe(t.Context(), redislock.Event{Kind: redislock.EventAcquired, Purpose: redislock.PurposeTick})
+			time.Sleep(time.Minute)
+		}
+		require.Contains(t, other.measured(t), "redislock.job.running{} 360")
+		require.Contains(t, wrapped.measured(t), "redislock.job.running{} 300")
+		require.Subset(t, tm.measured(t), []string{"redislock.job.running{} 180", "redislock.job.running{shop=1} 120"})
+		observers[3](t.Context(), redislock.Event{Kind: redislock.EventReleased, Purpose: redislock.PurposeTick})
+		require.Contains(t, tm.measured(t), "redislock.job.running{} 60")
+	})
+}
+
+// globalTelemetry exists once, because OpenTelemetry forwards early observers
+// only to the first global provider.
+var globalTelemetry = newTelemetry()
+
+func TestObserverMadeBeforeTheGlobalProviderSharesItsJobs(t *testing.T) {
+	tm := globalTelemetry
+	early := NewObserver(WithMeterProvider(placeholder))
+	otel.SetMeterProvider(tm.meters)
+	late := NewObserver()
+	synctest.Test(t, func(t *testing.T) {
+		for _, observe := range []func(context.Context, redislock.Event){early, late} {
+			observe(t.Context(), redislock.Event{Kind: redislock.EventAcquired, Purpose: redislock.PurposeTick})
+			defer observe(t.Context(), redislock.Event{Kind: redislock.EventReleased, Purpose: redislock.PurposeTick})
+			time.Sleep(time.Minute)
+		}
+		require.Contains(t, tm.measured(t), "redislock.job.running{} 120")
 	})
 }
 
