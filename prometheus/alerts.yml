@@ -1,11 +1,18 @@
 # Alert rules for redislock. docs/telemetry.md explains each alert and how to
 # respond. Adjust the thresholds to your workload.
+#
+# Metrics from OpenTelemetry have the labels redislock_reason, redislock_name and
+# so on, instead of reason and name. Each rule accepts both spellings.
 groups:
   - name: redislock
     rules:
       - alert: RedislockLost
         expr: |
-          sum by (job, name) (increase(redislock_locks_ended_total{reason=~"lost|not_held"}[10m])) > 0
+          sum by (job, name) (label_replace(
+            increase(redislock_locks_ended_total{reason=~"lost|not_held"}[10m])
+              or increase(redislock_locks_ended_total{redislock_reason=~"lost|not_held"}[10m]),
+            "name", "$1", "redislock_name", "(.+)"
+          )) > 0
         labels:
           severity: warning
         annotations:
@@ -14,8 +21,10 @@ groups:
 
       - alert: RedislockRenewalsFail
         expr: |
-          sum by (job) (rate(redislock_renewals_total{outcome="failed"}[5m]))
-            / sum by (job) (rate(redislock_renewals_total[5m])) > 0.1
+          sum by (job) (
+            rate(redislock_renewals_total{outcome="failed"}[5m])
+              or rate(redislock_renewals_total{redislock_outcome="failed"}[5m])
+          ) / sum by (job) (rate(redislock_renewals_total[5m])) > 0.1
         for: 2m
         labels:
           severity: warning
@@ -25,8 +34,10 @@ groups:
 
       - alert: RedislockUnavailable
         expr: |
-          sum by (job) (rate(redislock_acquisitions_total{outcome=~"error|timeout"}[5m]))
-            / sum by (job) (rate(redislock_acquisitions_total[5m])) > 0.05
+          sum by (job) (
+            rate(redislock_acquisitions_total{outcome=~"error|timeout"}[5m])
+              or rate(redislock_acquisitions_total{redislock_outcome=~"error|timeout"}[5m])
+          ) / sum by (job) (rate(redislock_acquisitions_total[5m])) > 0.05
         for: 2m
         labels:
           severity: critical
@@ -36,7 +47,9 @@ groups:
 
       - alert: RedislockWaitsLong
         expr: |
-          histogram_quantile(0.95, sum by (job, name, le) (rate(redislock_wait_seconds_bucket[10m]))) > 10
+          histogram_quantile(0.95, sum by (job, name, le) (
+            label_replace(rate(redislock_wait_seconds_bucket[10m]), "name", "$1", "redislock_name", "(.+)")
+          )) > 10
         for: 10m
         labels:
           severity: warning
@@ -46,7 +59,7 @@ groups:
 
       - alert: RedislockJobHangs
         expr: |
-          max by (job, name) (redislock_job_running_seconds) > 3600
+          max by (job, name) (label_replace(redislock_job_running_seconds, "name", "$1", "redislock_name", "(.+)")) > 3600
         labels:
           severity: warning
         annotations:
@@ -55,9 +68,13 @@ groups:
 
       - alert: RedislockPolls
         expr: |
-          sum by (job) (increase(redislock_locks_acquired_total{via="poll"}[30m]))
-            > sum by (job) (increase(redislock_locks_acquired_total{via=~"poll|push"}[30m])) / 2
-            and sum by (job) (redislock_polling_total) > 0
+          sum by (job) (
+            increase(redislock_locks_acquired_total{via="poll"}[30m])
+              or increase(redislock_locks_acquired_total{redislock_via="poll"}[30m])
+          ) > sum by (job) (
+            increase(redislock_locks_acquired_total{via=~"poll|push"}[30m])
+              or increase(redislock_locks_acquired_total{redislock_via=~"poll|push"}[30m])
+          ) / 2 and sum by (job) (redislock_polling_total) > 0
         for: 10m
         labels:
           severity: info

@@ -73,11 +73,13 @@ func queries(t *testing.T) (all []rule) {
 type samples map[string]map[string][]string
 
 var (
-	sample   = regexp.MustCompile(`(?m)^(\w+)(?:\{(.*)\})? `)
-	selector = regexp.MustCompile(`\b(redislock_\w+)(?:\{([^}]*)\})?`)
-	matcher  = regexp.MustCompile(`(\w+)(?:=~|!~|!=|=)"([^"]*)"`)
-	grouping = regexp.MustCompile(`\bby \(([^)]*)\)`)
-	template = regexp.MustCompile(`(?:\$labels\.|\{\{)(\w+)`)
+	sample = regexp.MustCompile(`(?m)^(\w+)(?:\{(.*)\})? `)
+	// otelLabel matches a label as OpenTelemetry spells it.
+	otelLabel = regexp.MustCompile(`\bredislock_(name|outcome|reason|via)\b`)
+	selector  = regexp.MustCompile(`\b(redislock_\w+)(?:\{([^}]*)\})?`)
+	matcher   = regexp.MustCompile(`(\w+)(?:=~|!~|!=|=)"([^"]*)"`)
+	grouping  = regexp.MustCompile(`\bby \(([^)]*)\)`)
+	template  = regexp.MustCompile(`(?:\$labels\.|\{\{)(\w+)`)
 )
 
 func parse(scrape string) samples {
@@ -97,6 +99,7 @@ func parse(scrape string) samples {
 // r refers to.
 func (s samples) requireKnown(t *testing.T, r rule) {
 	t.Helper()
+	r.Expr = otelLabel.ReplaceAllString(r.Expr, "$1")
 	labels := make(map[string]bool)
 	metrics := selector.FindAllStringSubmatch(r.Expr, -1)
 	require.NotEmpty(t, metrics, r.Expr)

@@ -72,6 +72,7 @@ type scenario struct {
 	setup    func(*fakeredis.Redis) // runs before the hosts start
 	fault    func(*fakeredis.Redis) // strikes at faultTime
 	fires    string                 // the only alert that does, if any
+	named    bool                   // the alert has the label name
 }
 
 var scenarios = []scenario{
@@ -79,10 +80,10 @@ var scenarios = []scenario{
 	{name: "healthy election", workload: terms(4 * time.Minute), length: 30 * time.Minute},
 	{name: "lasting leader", workload: terms(24 * time.Hour), length: 70 * time.Minute},
 	{name: "short waits", workload: sections(time.Second), length: 30 * time.Minute},
-	{name: "long waits", workload: sections(12 * time.Second), length: 30 * time.Minute, fires: "RedislockWaitsLong"},
-	{name: "hung job", workload: job(24 * time.Hour), length: 70 * time.Minute, fires: "RedislockJobHangs"},
+	{name: "long waits", workload: sections(12 * time.Second), length: 30 * time.Minute, fires: "RedislockWaitsLong", named: true},
+	{name: "hung job", workload: job(24 * time.Hour), length: 70 * time.Minute, fires: "RedislockJobHangs", named: true},
 	{
-		name: "deleted lock", workload: job(12 * time.Second), length: 15 * time.Minute, fires: "RedislockLost",
+		name: "deleted lock", workload: job(12 * time.Second), length: 15 * time.Minute, fires: "RedislockLost", named: true,
 		fault: func(r *fakeredis.Redis) { r.Del("lock:a") },
 	},
 	{
@@ -148,43 +149,50 @@ func (s scenario) run(t *testing.T) (series []map[string]string) {
 
 type object = map[string]any
 
-// expectation returns a promtool test that expr yields 1 for each module, with
+// expectation returns a promtool test that expr yields 1 for each route, with
 // the given further labels, or that it yields nothing.
 func (s scenario) expectation(expr, labels string, present bool) object {
 	var samples []object
-	for _, module := range modules {
+	for _, route := range routes {
 		if present {
-			samples = append(samples, object{"labels": fmt.Sprintf("{job=%q,%s}", module, labels), "value": 1})
+			samples = append(samples, object{"labels": fmt.Sprintf("{job=%q,%s}", route, labels), "value": 1})
 		}
 	}
 	return object{"expr": expr, "eval_time": s.length.String(), "exp_samples": samples}
 }
 
-func TestAlertsFireOnlyForTrouble(t *testing.T) {
+// evaluate runs the scenario and has promtool check the expectations.
+func (s scenario) evaluate(t *testing.T, expectations ...object) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skipf("cannot evaluate the rules: %v (Debian: prometheus)", err)
 	}
 	rules, err := filepath.Abs(rulesFile)
 	require.NoError(t, err)
+	hasSamples := s.expectation(`group by (job) (redislock_locks_acquired_total > 0)`, "", true)
+	text, err := json.Marshal(object{ // JSON is YAML
+		"rule_files": []string{rules},
+		"tests": []object{{
+			"interval": scrapeInterval.String(), "input_series": s.run(t),
+			"promql_expr_test": append(expectations, hasSamples),
+		}},
+	})
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "test.yml")
+	require.NoError(t, os.WriteFile(file, text, 0o600))
+	out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", file).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+func TestAlertsFireOnlyForTrouble(t *testing.T) {
+	const everFired = `group by (job, alertname, name) (count_over_time(ALERTS{alertstate="firing"}[1d]))`
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			const everFired = `group by (job, alertname) (count_over_time(ALERTS{alertstate="firing"}[1d]))`
-			text, err := json.Marshal(object{ // JSON is YAML
-				"rule_files": []string{rules},
-				"tests": []object{{
-					"interval": scrapeInterval.String(), "input_series": s.run(t),
-					"promql_expr_test": []object{
-						s.expectation(everFired, fmt.Sprintf("alertname=%q", s.fires), s.fires != ""),
-						s.expectation(`group by (job) (redislock_acquisitions_total{outcome="acquired"} > 0)`, "", true),
-					},
-				}},
-			})
-			require.NoError(t, err)
-			file := filepath.Join(t.TempDir(), "test.yml")
-			require.NoError(t, os.WriteFile(file, text, 0o600))
-			out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", file).CombinedOutput()
-			require.NoError(t, err, "%s", out)
+			labels := fmt.Sprintf("alertname=%q", s.fires)
+			if s.named {
+				labels += `,name="a"`
+			}
+			s.evaluate(t, s.expectation(everFired, labels, s.fires != ""))
 		})
 	}
 }

@@ -23,16 +23,24 @@ import (
 
 const scrapeInterval = time.Minute
 
-// modules are the values of the label job. Each host is scraped once for each.
-var modules = []string{"prometheus", "otel"}
+// routes are the ways in which a host's metrics reach Prometheus, and the values
+// of the label job. An OTLP receiver translates names as the otel exporter
+// does, but applies no scrape rule.
+var routes = []string{"prometheus", "otel", "otlp"}
 
 // A scraper does what Prometheus would.
 type scraper struct {
 	t        *testing.T
 	labelmap *regexp.Regexp
-	targets  map[string]prometheus.Gatherer // by their labels
+	targets  []target
 	scrapes  int
 	values   map[string][]string // by series, in promtool's notation
+}
+
+type target struct {
+	route    string
+	instance int
+	registry prometheus.Gatherer
 }
 
 func newScraper(t *testing.T) *scraper {
@@ -42,33 +50,32 @@ func newScraper(t *testing.T) *scraper {
 	require.NotNil(t, rule)
 	return &scraper{
 		t: t, labelmap: regexp.MustCompile(`\b` + string(rule[1]) + `=("[^"]*")`),
-		targets: make(map[string]prometheus.Gatherer), values: make(map[string][]string),
+		values: make(map[string][]string),
 	}
 }
 
 // addHost returns the options of a Locker that both modules observe.
 func (s *scraper) addHost(instance int) []redislock.Option {
-	target := func(module string) *prometheus.Registry {
-		registry := prometheus.NewRegistry()
-		s.targets[fmt.Sprintf(`job=%q,instance="%d"`, module, instance)] = registry
-		return registry
-	}
-	collector := redislockprom.NewCollector()
-	target("prometheus").MustRegister(collector)
-	exporter, err := otelprom.New(otelprom.WithRegisterer(target("otel")))
+	native, exported := prometheus.NewRegistry(), prometheus.NewRegistry()
+	s.targets = append(s.targets,
+		target{"prometheus", instance, native}, target{"otel", instance, exported}, target{"otlp", instance, exported})
+	group := func(name string) string { return name }
+	collector := redislockprom.NewCollector(redislockprom.WithNameLabel(group))
+	native.MustRegister(collector)
+	exporter, err := otelprom.New(otelprom.WithRegisterer(exported))
 	require.NoError(s.t, err)
 	meters := sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter))
 	return []redislock.Option{
 		redislock.WithObserver(collector.Observe),
-		redislock.WithObserver(redislockotel.NewObserver(redislockotel.WithMeterProvider(meters))),
+		redislock.WithObserver(redislockotel.NewObserver(redislockotel.WithMeterProvider(meters), redislockotel.WithNameAttribute(group))),
 	}
 }
 
 var sample = regexp.MustCompile(`(?m)^(redislock_\w+)(?:\{(.*)\})? (\S+)$`)
 
 func (s *scraper) scrape() {
-	for target, registry := range s.targets {
-		families, err := registry.Gather()
+	for _, target := range s.targets {
+		families, err := target.registry.Gather()
 		require.NoError(s.t, err)
 		var text bytes.Buffer
 		for _, family := range families {
@@ -76,7 +83,11 @@ func (s *scraper) scrape() {
 			require.NoError(s.t, err)
 		}
 		for _, m := range sample.FindAllStringSubmatch(text.String(), -1) {
-			series := fmt.Sprintf("%s{%s,%s}", m[1], target, s.labelmap.ReplaceAllString(m[2], "$0,$1=$2"))
+			labels := m[2]
+			if target.route == "otel" {
+				labels = s.labelmap.ReplaceAllString(labels, "$0,$1=$2")
+			}
+			series := fmt.Sprintf(`%s{job=%q,instance="%d",%s}`, m[1], target.route, target.instance, labels)
 			if s.values[series] == nil {
 				s.values[series] = slices.Repeat([]string{"_"}, s.scrapes)
 			}
