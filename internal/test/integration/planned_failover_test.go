@@ -1,11 +1,10 @@
+//go:build unix
+
 package integration_test
 
 import (
 	"context"
 	"errors"
-	"os"
-	"os/exec"
-	"regexp"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,26 +17,6 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
-
-// failOverAsDocumented runs the script in docs/deployments.md.
-func (d *sentinelRig) failOverAsDocumented(t *testing.T) {
-	t.Helper()
-	page, err := os.ReadFile("../../../docs/deployments.md")
-	require.NoError(t, err)
-	script := regexp.MustCompile("(?s)### A planned failover.*?```sh\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, script, "the page has no script")
-	args := []string{"-c", string(script[1]), "failover.sh", redisserver.PrimaryName}
-	for _, sentinel := range d.Sentinels() {
-		args = append(args, "redis://"+sentinel.Addr())
-		// Well above the documented minimum, since a busy machine stretches the pause.
-		sentinel.Do(t, "SENTINEL", "SET", redisserver.PrimaryName, "down-after-milliseconds", 30_000, "failover-timeout", 30_000)
-		defer sentinel.Do(t, "SENTINEL", "SET", redisserver.PrimaryName, "down-after-milliseconds", 1000, "failover-timeout", 3000)
-	}
-	cmd := exec.CommandContext(t.Context(), "sh", args...)
-	cmd.Env = append(os.Environ(), "PATH="+redisserver.PathWithCLI(t))
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-}
 
 // With SENTINEL FAILOVER alone, this load repeats ticks or stalls for a TTL.
 func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
@@ -82,7 +61,9 @@ func TestServerSentinelPlannedFailoverLosesNothing(t *testing.T) {
 	awaitTicks()
 
 	old := d.Primary(t)
-	d.failOverAsDocumented(t)
+	d.setDownAfter(t, patientSentinel)
+	run := d.failOverAsDocumented(t, "sh", scriptFault{})
+	require.Zero(t, run.status, run.output)
 	require.NotSame(t, old, d.Primary(t))
 	awaitTicks()
 	require.NoError(t, holder.Release(ctx))
