@@ -84,35 +84,6 @@ func TestNewTicketReplacesStaleTicket(t *testing.T) {
 	})
 }
 
-// The attempt's reply arrives after the release, so it may have run after it.
-func TestAttemptOvertakenByGrantCostsOneRelease(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		holder := r.acquire("a", time.Hour)
-		lk := r.lockerOn(r.Connect())
-		got := make(chan *Lock)
-		go func() {
-			lock, err := lk.Acquire(t.Context(), "a", time.Hour)
-			assert.NoError(t, err)
-			got <- lock
-		}()
-		synctest.Wait()
-		require.Len(t, r.QueueKeys(), 1)
-		arrive := r.Net.DelayReply(opAcquire)
-		before := r.Requests(opAcquire)
-		time.Sleep(time.Second)
-		require.Equal(t, before+1, r.Requests(opAcquire), "an attempt should be in flight")
-		require.NoError(t, holder.Release(t.Context()))
-		lock := <-got
-		require.NotNil(t, lock)
-		require.NoError(t, lock.Release(t.Context()))
-		require.Equal(t, 2, r.Requests(opRelease))
-		arrive()
-		time.Sleep(time.Minute)
-		require.Equal(t, 3, r.Requests(opRelease))
-		requireNoCleanup(t, lk)
-	})
-}
-
 // When a cluster slot moves, a waiter gets a new inbox and ticket. The request
 // with the old ticket may still run last.
 func TestCleanupWithdrawsEverySentTicket(t *testing.T) {

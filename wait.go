@@ -113,23 +113,11 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 	if a.lk.opts.quorum { // its nodes wake a waiter instead of granting the lock
 		a.source = plan.Prompt
 	}
-	request := backend.AcquireAttempt{Registration: a.registration(plan), Unbatched: plan.Unbatched}
-	var r protocol.AcquireReply
-	if plan.Expecting {
-		// A grant that overtakes the reply ends the attempt. The closure
-		// allocates, so a free lock does without it.
-		var g *waitq.Grant
-		request.Wake = a.waiter.Wake()
-		request.GrantArrived = func() bool {
-			g = a.lk.queues.Take(&a.waiter)
-			return g != nil
-		}
-		if r, err = a.claim.Acquire(ctx, request); r.Overtaken {
-			return a.accept(*g)
-		}
-	} else {
-		r, err = a.claim.Acquire(ctx, request)
-	}
+	// A grant that is pushed meanwhile waits for the reply. Otherwise the lock could
+	// be released before this request runs, which would then take it again.
+	r, err := a.claim.Acquire(ctx, backend.AcquireAttempt{
+		Registration: a.registration(plan), Unbatched: plan.Unbatched, Waiting: plan.Waiting,
+	})
 	if err == nil && r.Acquired {
 		lock = a.lockFrom(r)
 	}

@@ -74,11 +74,7 @@ type AcquireAttempt struct {
 	protocol.Registration
 	Unbatched bool // use a round trip of its own
 	NoWait    bool // the caller does not wait for the lock
-
-	// If set, GrantArrived is called after each receive from Wake, and reports
-	// whether a grant has made the reply unnecessary.
-	Wake         <-chan struct{}
-	GrantArrived func() bool
+	Waiting   bool // it is waiting already, and a lost reply must not hold up a grant
 }
 
 // A ReleaseStarter is a Claim that can release without occupying a goroutine.

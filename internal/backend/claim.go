@@ -19,7 +19,7 @@ type singleClaim struct {
 	protocol.Spec
 
 	mu sync.Mutex
-	// State tracks only the requests that were unanswered or overtaken.
+	// State tracks only the requests that were unanswered.
 	cleanup.State
 	late    bool     // there has been such a request
 	present bool     // the token may have a lock or ticket that it knows of
@@ -47,11 +47,11 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 	}
 	request := args.Request(c.s.cfg, c.s.replyTimeout(c.TTL), &c.Keys)
 	request.Unbatched = a.Unbatched
-	call, reply, err := c.s.conn.SendUnless(ctx, request, a.Wake, a.GrantArrived)
-	if errors.Is(err, transport.ErrAbandoned) {
-		c.trackUnanswered(call)
-		return protocol.AcquireReply{Overtaken: true}, nil
+	send := transport.Conn.Send
+	if a.Waiting {
+		send = transport.Conn.SendTimed
 	}
+	call, reply, err := send(c.s.conn, ctx, request)
 	if err == nil {
 		r, err = protocol.ParseAcquire(reply)
 	}
@@ -176,9 +176,9 @@ func (c *singleClaim) UndoLate(ctx context.Context, kept protocol.MinHold) {
 
 // released ends a claim whose lock is gone.
 //
-// A waiter sends an attempt, gets the lock by push, and releases it. If the
-// attempt runs only now, it takes the lock again with no owner. A lock that ends
-// without a release gets no such cleanup, because another process may have
+// An attempt times out, the next one gets the lock, and the holder releases it.
+// If the first runs only now, it takes the lock again with no owner. A lock that
+// ends without a release gets no such cleanup, because another process may have
 // resumed its token. c.mu must be held.
 func (c *singleClaim) released(ctx context.Context) {
 	c.ended, c.present = ctx, false

@@ -60,9 +60,8 @@ type AcquireReply struct {
 	Stagger time.Duration // how long after Left to check, so that those ahead go first
 
 	// The backend sets these.
-	Overtaken bool // a grant arrived before the reply
-	Final     bool // the attempt failed and leaves no time for another
-	Opposed   bool // the attempt failed while another token held some nodes
+	Final   bool // the attempt failed and leaves no time for another
+	Opposed bool // the attempt failed while another token held some nodes
 }
 
 // leftRevoked replaces the remaining lease in the reply to a revoked token.

@@ -44,7 +44,7 @@ func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protoc
 
 // cutoff returns when an attempt stops waiting for votes, or zero.
 func (c *claim) cutoff(ctx context.Context, a backend.AcquireAttempt) time.Time {
-	if a.Wake != nil { // a cutoff would report a waiter's deadline as an outage
+	if a.Waiting { // a cutoff would report a waiter's deadline as an outage
 		return time.Time{}
 	}
 	return earliest(cutoffFor(ctx), c.tryUntil)

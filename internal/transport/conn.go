@@ -14,40 +14,29 @@ func NewConn(e Engine) Conn { return Conn{e} }
 // If ctx can never end, only the client's timeouts apply, which saves a
 // goroutine.
 func (conn Conn) Send(ctx context.Context, r Request) (*Call, string, error) {
-	return conn.SendUnless(ctx, r, nil, nil)
+	if ctx.Done() != nil {
+		return conn.SendTimed(ctx, r)
+	}
+	c := conn.Do(ctx, r)
+	return c, c.Reply, conn.callerError(ctx, c.Err, c)
 }
 
-// ErrAbandoned is returned by [Conn.SendUnless] when it stops waiting early.
-var ErrAbandoned error = &failure{text: "the reply was not waited for", class: replyLost}
-
-// SendUnless is like Send, but calls abandon after each receive from wake, and
-// returns ErrAbandoned if it reports true.
-func (conn Conn) SendUnless(ctx context.Context, r Request, wake <-chan struct{}, abandon func() bool) (*Call, string, error) {
-	if ctx.Done() == nil && abandon == nil {
-		c := conn.Do(ctx, r)
-		return c, c.Reply, conn.callerError(ctx, c.Err, c)
-	}
+// SendTimed is like Send, but applies r.Timeout even if ctx can never end.
+func (conn Conn) SendTimed(ctx context.Context, r Request) (*Call, string, error) {
 	bounded, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel() // also stops a command that is waiting for a connection
 	c := conn.Start(bounded, r)
-	for {
-		select {
-		case <-wake:
-			if abandon() {
-				return c, "", ErrAbandoned
-			}
-			continue
-		case <-c.Done():
-		case <-bounded.Done():
-		}
-		if !c.InFlight() { // a reply counts even if ctx has ended too
-			return c, c.Reply, conn.callerError(ctx, c.Err, c)
-		}
-		if ctx.Err() == nil { // only the request's own timeout suggests a failover
-			conn.RefreshTopology(r.Key())
-		}
-		return c, "", conn.callerError(ctx, bounded.Err(), c)
+	select {
+	case <-c.Done():
+	case <-bounded.Done():
 	}
+	if !c.InFlight() { // a reply counts even if ctx has ended too
+		return c, c.Reply, conn.callerError(ctx, c.Err, c)
+	}
+	if ctx.Err() == nil { // only the request's own timeout suggests a failover
+		conn.RefreshTopology(r.Key())
+	}
+	return c, "", conn.callerError(ctx, bounded.Err(), c)
 }
 
 // Result returns the outcome of a finished call that was made with Start.

@@ -139,7 +139,7 @@ func TestCommonAndShareable(t *testing.T) {
 		{resent(serverError("MOVED 1 x")), nil, errUnanswered},
 		{redis.ErrClosed, redis.ErrClosed, redis.ErrClosed},
 		{fmt.Errorf("hook: %w", io.EOF), nil, io.EOF},
-		{parts{serverError("OOM x")}, nil, errUnanswered},
+		{parts{serverError("OOM x")}, nil, errRefused},
 	} {
 		require.Equal(t, c.common, Common(c.err), "%v", c.err)
 		require.Equal(t, c.shareable, Shareable(c.err), "%v", c.err)

@@ -17,7 +17,7 @@ type Attempt struct {
 	Admitted  bool   // likewise
 	Unbatched bool   // use a separate round trip
 	Prompt    Source // the handoff or push that caused the attempt, if any
-	Expecting bool   // a push or a handoff may overtake the reply
+	Waiting   bool   // the lock may be granted by a push or a handoff instead
 
 	via *Inbox // the one that Inbox names, if any
 }
@@ -59,9 +59,7 @@ func (q *Queue) beginAttempt(w *Waiter, in *Inbox, now time.Time) Attempt {
 		w.expectGrant(inbox, now)
 		a.Inbox, a.Stale, a.Place, a.via = inbox, w.stale, q.place, in
 	}
-	if a.Expecting = q.head != w || q.contended || !w.ticketed.IsZero(); a.Expecting {
-		w.prepareSleep()
-	}
+	a.Waiting = q.head != w || q.contended || !w.ticketed.IsZero()
 	return a
 }
 

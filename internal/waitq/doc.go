@@ -34,7 +34,8 @@
 //	polling     its timer fires, after 10 to 500 ms          attempting
 //
 // A waiter can give up in any state. It keeps a grant that arrived before its
-// context ended; otherwise its owner withdraws the ticket.
+// context ended, unless an attempt is in flight. Otherwise its owner withdraws
+// the ticket.
 //
 // The head always has a next attempt scheduled, at most one poll interval away.
 // It retries at once whenever it may have missed a grant: the inbox came up or

@@ -91,7 +91,7 @@ type Exit struct {
 
 // leave implements [Table.Leave].
 func (q *Queue) leave(w *Waiter, e Exit, now time.Time) (late *Grant) {
-	if !e.Held {
+	if !e.Held && w.asked.IsZero() { // an attempt in flight could outlive the lock
 		if late = w.takeGrant(); late != nil && !w.Trusts(*late, now) {
 			late = nil
 		}

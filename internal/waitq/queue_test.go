@@ -267,8 +267,7 @@ func TestAttemptExpectsGrant(t *testing.T) {
 			q := newQueue()
 			w := q.add("a")
 			c.prepare(q)
-			require.Equal(t, c.want, q.beginAttempt(w, q.inbox, q.now).Expecting)
-			require.Equal(t, c.want, w.Wake() != nil)
+			require.Equal(t, c.want, q.beginAttempt(w, q.inbox, q.now).Waiting)
 		})
 	}
 }
@@ -279,7 +278,7 @@ func TestOnlyHeadSendsTicket(t *testing.T) {
 	q.inbox = liveInbox()
 	q.add("a")
 	w := q.add("b")
-	require.Equal(t, Attempt{Expecting: true}, q.beginAttempt(w, q.inbox, q.now))
+	require.Equal(t, Attempt{Waiting: true}, q.beginAttempt(w, q.inbox, q.now))
 	require.NotNil(t, w.Wake())
 	q.endAttempt(w, answer{Left: time.Hour}, nil, q.now)
 	requireParked(t, w)

@@ -68,13 +68,6 @@ func (t *Table) Next(w *Waiter) (g *Grant, due bool) {
 	return w.queue.next(w, time.Now())
 }
 
-// Take removes and returns w's pending grant, if any.
-func (t *Table) Take(w *Waiter) *Grant {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return w.takeGrant()
-}
-
 // BeginAttempt returns the attempt that w should send now.
 func (t *Table) BeginAttempt(w *Waiter) (a Attempt) {
 	in := t.Inboxes.Of(w.Key) // it may be open for another name
@@ -110,8 +103,8 @@ func (t *Table) EndAttempt(w *Waiter, a Attempt, r protocol.AcquireReply, err er
 	return fatal, outage
 }
 
-// Leave removes w from its queue. If w is giving up but has already received a
-// valid grant, Leave returns the grant and w holds the lock.
+// Leave removes w from its queue. If w is giving up between attempts, but has
+// already received a valid grant, Leave returns the grant and w holds the lock.
 func (t *Table) Leave(w *Waiter, e Exit) (late *Grant) {
 	t.update(w.Key, func(q *Queue, now time.Time) {
 		delete(t.tokens, w.Token)

@@ -41,7 +41,6 @@ func TestCleanupKeepsUpWithFailingCalls(t *testing.T) {
 	for _, timeouts := range []bool{false, true} {
 		t.Run(fmt.Sprint("ContextTimeoutEnabled=", timeouts), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				r.UseGoScripts()
 				r.SetRTT(50 * time.Millisecond)
 				lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = timeouts }))
 				timeOutAcquires(t, lk, 3000, time.Second/300, 30*time.Millisecond, 10*time.Minute)
@@ -96,7 +95,6 @@ func TestMassCancellationLeavesNoLocks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fakeredis.AllowPoolWaits(t)
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				r.UseGoScripts()
 				r.AddLatency()
 				lk := r.lockerOn(r.Connect(options, func(o *redis.Options) { o.PoolSize = 2 }))
 				ctx, cancel := context.WithCancel(t.Context())
@@ -121,7 +119,6 @@ func TestMassCancellationLeavesNoLocks(t *testing.T) {
 // Redis stalls for ten seconds while calls keep failing.
 func TestCleanupIsBoundedDuringStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.UseGoScripts()
 		lk := r.locker()
 		lock, err := lk.TryAcquire(t.Context(), "warm", time.Second)
 		require.NoError(t, err)
@@ -253,7 +250,6 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const rtt = 200 * time.Millisecond
-		r.UseGoScripts()
 		lk := r.locker()
 		kept, err := lk.TryAcquire(t.Context(), "kept", time.Second, redislock.WithWatchdog())
 		require.NoError(t, err)
@@ -287,7 +283,6 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 func TestQuorumCleanupIsPerNode(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		for _, r := range q.nodes {
-			r.UseGoScripts()
 			r.SetRTT(50 * time.Millisecond)
 		}
 		lk := q.locker(redislock.WithNodeTimeout(200 * time.Millisecond))
@@ -441,7 +436,7 @@ func TestLateTicketOfLostLockIsWithdrawn(t *testing.T) {
 				sent := <-sending
 				time.Sleep(100 * time.Millisecond)
 				require.NoError(t, holder.Release(ctx))
-				lock := servedNow(t, waiter)
+				lock := (<-waiter).lock // once the attempt has timed out
 				_, err := r.locker().Break(ctx, "a")
 				require.NoError(t, err)
 				next := r.acquire("a", time.Hour, mode...)
@@ -472,9 +467,8 @@ func TestSharedAttemptAnsweredBeforeReleaseNeedsNoCleanup(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		require.NoError(t, holder.Release(ctx))
-		lock := servedNow(t, waiter)
 		arrive()
-		synctest.Wait()
+		lock := servedNow(t, waiter)
 
 		require.NoError(t, lock.Release(ctx))
 		time.Sleep(time.Minute)

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -57,9 +58,43 @@ func TestReleaseRacingEnqueueIsNotMissed(t *testing.T) {
 	}
 }
 
+// If the grant ended the wait, the attempt would run after the release and take the
+// lock again.
+func TestGrantWaitsForAttemptInFlight(t *testing.T) {
+	for name, canceled := range map[string]bool{"waiting": false, "canceled": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				holder := r.acquire("a", time.Hour)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				waiter := waitFor(ctx, r.lockerOn(r.Connect()), "a", time.Hour)
+				synctest.Wait()
+				arrive := r.Net.Delay(opAcquire) // its first check
+				time.Sleep(time.Second)
+				require.NoError(t, holder.Release(t.Context()))
+				synctest.Wait()
+				require.Empty(t, waiter)
+				if canceled {
+					cancel()
+					began := time.Now()
+					require.ErrorIs(t, (<-waiter).err, context.Canceled)
+					require.LessOrEqual(t, time.Since(began), 50*time.Millisecond)
+					arrive()
+				} else {
+					arrive()
+					require.NoError(t, servedNow(t, waiter).Release(t.Context()))
+				}
+				synctest.Wait()
+				r.RequireFree("a")
+			})
+		})
+	}
+}
+
 // Redis has queued the ticket, but the waiter does not know.
 func TestReleaseReachesUnconfirmedTicket(t *testing.T) {
-	for _, kind := range []memnet.Kind{memnet.LoseReply, memnet.CutReply} {
+	const replyTimeout = 5 * time.Second
+	for kind, delay := range map[memnet.Kind]time.Duration{memnet.LoseReply: replyTimeout, memnet.CutReply: 50 * time.Millisecond} {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
 			holder := r.acquire("a", time.Hour)
 			r.OnCommand(func(cmd string, _ ...string) string {
@@ -68,14 +103,15 @@ func TestReleaseReachesUnconfirmedTicket(t *testing.T) {
 				}
 				return ""
 			})
-			waiter := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
+			client := r.Connect(func(o *redis.Options) { o.ReadTimeout = -1 })
+			waiter := waitFor(context.Background(), r.lockerOn(client), "a", time.Hour)
 			synctest.Wait()
 			require.Equal(t, 1, r.QueueLen("a"))
 			require.NoError(t, holder.Release(t.Context()))
 			released := time.Now()
 			got := <-waiter
 			require.NoError(t, got.err)
-			require.LessOrEqual(t, got.at.Sub(released), 50*time.Millisecond)
+			require.LessOrEqual(t, got.at.Sub(released), delay)
 			require.Equal(t, got.lock.Token(), r.Value("lock:a"))
 		})
 	}

@@ -32,7 +32,6 @@ func holdMany(t *testing.T, lk *redislock.Locker, prefix string, n int, ttl time
 
 func TestOutageCostsNoGoroutinePerLock(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.UseGoScripts()
 		const n, ttl = 4000, 30 * time.Second
 		var lost atomic.Int32
 		lk := r.locker(redislock.WithObserver(func(_ context.Context, e redislock.Event) {
@@ -64,7 +63,6 @@ func TestSilentNodeCostsNoLocksOnOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const silentAddr, healthyAddr = "127.0.0.1:7001", "127.0.0.1:7002"
 		silent, healthy := newFakeRedis(t), newFakeRedis(t)
-		silent.UseGoScripts()
 		nodeAt := func(addr string) *fakeRedis {
 			if strings.HasSuffix(addr, ":7001") { // go-redis rewrites a loopback host
 				return silent

@@ -192,7 +192,6 @@ func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.acquire("warm", time.Hour)
-				r.UseGoScripts()
 				r.Net.SetLatency(func() time.Duration { return time.Duration(rand.IntN(5)) * time.Millisecond })
 				lk := r.locker()
 				for range rounds {

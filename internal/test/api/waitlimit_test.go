@@ -238,7 +238,6 @@ func TestWaitLimitRacingGrantLeaksNoLock(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("warm", time.Hour)
-		r.UseGoScripts()
 		r.Net.SetLatency(func() time.Duration { return time.Duration(rand.IntN(5)) * time.Millisecond })
 		lk := r.locker()
 		got := map[bool]int{}

@@ -80,7 +80,6 @@ func TestReleaseRacingRenewalLeavesNothing(t *testing.T) {
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				r.UseGoScripts()
 				lk := r.locker()
 				var latency atomic.Int64
 				r.Net.SetLatency(func() time.Duration { return time.Duration(latency.Load()) * time.Duration(rand.IntN(4)) })
@@ -729,7 +728,6 @@ func TestRenewalsAreBatched(t *testing.T) {
 func TestRenewalsAreSpread(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.UseGoScripts()
 		const n, ttl = 8000, 30 * time.Second // spread over two seconds
 		lk := r.locker()
 		locks := make([]*redislock.Lock, n)
@@ -757,7 +755,6 @@ func TestThousandLocksRenewOverTenConnections(t *testing.T) {
 	fakeredis.AllowPoolWaits(t)
 	const n, ttl, held = 1000, 3 * time.Second, 4 * time.Second
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.UseGoScripts()
 		r.Net.SetLatency(func() time.Duration { return 10 * time.Millisecond })
 		lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.PoolSize = 10 }))
 		locks := make([]*redislock.Lock, n)

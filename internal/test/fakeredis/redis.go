@@ -3,7 +3,6 @@ package fakeredis
 import (
 	"context"
 	"crypto/rand"
-	"fmt"
 	"log/slog"
 	"net"
 	"strconv"
@@ -42,11 +41,10 @@ type Redis struct {
 	Admin  *redis.Client // bypasses Net and its faults
 	Log    *Log
 
-	mu        sync.Mutex
-	requests  map[string]int // requests by operation
-	goScripts bool
-	loaded    map[string]bool // loaded scripts, by digest
-	RunID     string
+	mu       sync.Mutex
+	requests map[string]int  // requests by operation
+	loaded   map[string]bool // loaded scripts, by digest
+	RunID    string
 
 	lua *fakelua.Interpreter // runs under the miniredis mutex; if nil, miniredis runs scripts
 
@@ -88,7 +86,7 @@ func New(t *testing.T) *Redis {
 // command. A test that installs its own hook can delegate to it.
 func (r *Redis) PreHook(peer *server.Peer, cmd string, args ...string) bool {
 	r.mu.Lock()
-	fault, command, goScripts, runID, acknowledged, lua := r.scriptFault, r.commandFault, r.goScripts, r.RunID, r.AckWait, r.lua
+	fault, command, runID, acknowledged, lua := r.scriptFault, r.commandFault, r.RunID, r.AckWait, r.lua
 	op := ScriptName(cmd, args)
 	if op != "" {
 		r.requests[op]++
@@ -109,9 +107,6 @@ func (r *Redis) PreHook(peer *server.Peer, cmd string, args ...string) bool {
 	if cmd == "INFO" { // miniredis lacks the server section
 		peer.WriteBulk("# Server\r\nredis_version:7.0.15\r\nrun_id:" + runID + "\r\nport:6379\r\n")
 		return true
-	}
-	if text == "" && goScripts && op != "" {
-		reply = r.runGoScript(op, args[2:])
 	}
 	if text == "" && reply != "" {
 		peer.WriteBulk(tagFor(args) + reply)
@@ -169,44 +164,6 @@ func (r *Redis) evaluate(peer *server.Peer, cmd string, script *transport.Script
 		defer r.Unlock()
 		r.lua.Run(script.Source, args[2:2+keys], args[2+keys:], peer)
 	}
-}
-
-// UseGoScripts replaces the scripts with faster Go approximations, for tests
-// with thousands of rounds.
-func (r *Redis) UseGoScripts() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.goScripts = true
-}
-
-func (r *Redis) runGoScript(op string, args []string) string {
-	r.mu.Lock() // one script at a time
-	defer r.mu.Unlock()
-	key, held := args[0], r.Value(args[0])
-	now := time.Now().UnixMicro()
-	token, ttl := args[5], "" // the first argument after the keys
-	switch op {
-	case "acquire":
-		ttl = args[7]
-	case "extend":
-		token, ttl = args[3], args[4]
-	}
-	switch {
-	case op == "release" && held == token:
-		r.Del(key)
-		return transport.ReplyDone
-	case held != token && op != "acquire":
-		return "0"
-	case held != token && held != "":
-		return fmt.Sprintf("0 %d %d 0 0 ", r.TTL(key).Milliseconds(), now)
-	}
-	ms, _ := strconv.Atoi(ttl)
-	_ = r.Set(key, token)
-	r.SetTTL(key, time.Duration(ms)*time.Millisecond)
-	if op == "extend" {
-		return fmt.Sprint("1 ", now)
-	}
-	return fmt.Sprint(now, now)
 }
 
 // ScriptName returns the name of the library script that a command runs, or "".
