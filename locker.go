@@ -363,12 +363,7 @@ func (lk *Locker) handlePush(payload string) {
 	if !ok {
 		return
 	}
-	delivered := lk.queues.Pushed(token, g)
-	switch {
-	case delivered:
-	case g.Fence > 0:
-		lk.backend.Pushed(token)
-	case g.Server == 0: // other prompts are for waiters only
+	if delivered := lk.queues.Pushed(token, g); !delivered && g.PromptsHolder() {
 		lk.promptToken(token)
 	}
 }

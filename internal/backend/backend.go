@@ -33,9 +33,6 @@ type Backend interface {
 	// NodeFor returns the server that pushes grants for key, and a client to
 	// subscribe there, or nil if there is none. It does not block.
 	NodeFor(key string) (addr string, on transport.Subscriber)
-	// Pushed handles a grant to a token that is not waiting. It gives the lock
-	// back if the token was withdrawn, released or found gone.
-	Pushed(token string)
 	// Await waits for the background work of one token, or until ctx ends.
 	Await(ctx context.Context, token string)
 	// Drain waits for the background work that has begun, or returns ctx.Err().

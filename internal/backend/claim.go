@@ -21,10 +21,7 @@ type singleClaim struct {
 	mu sync.Mutex
 	// State tracks only the requests that were unanswered.
 	cleanup.State
-	late    bool     // there has been such a request
 	present bool     // the token may have a lock or ticket that it knows of
-	queued  bool     // Redis has reported its ticket as queued
-	resumed bool     // the token is that of an earlier claim, which may have queued it
 	inbox   string   // named by the last ticket; empty if none can be queued
 	earlier []string // named by earlier tickets, which may be queued too
 
@@ -57,7 +54,7 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 	}
 	r.Sent = call.Sent
 	c.mu.Lock()
-	c.present, c.queued = c.present || r.Acquired, c.queued || r.Queued
+	c.present = c.present || r.Acquired
 	c.mu.Unlock()
 	switch {
 	case transport.MaybeExecuted(err):
@@ -102,7 +99,7 @@ func (c *singleClaim) trackUnanswered(call *transport.Call) {
 	if !c.releasing { // a release covers only what had ended before it
 		c.Update()
 	}
-	c.late, c.Calls = true, append(c.Calls, call)
+	c.Calls = append(c.Calls, call)
 	if c.ended != nil {
 		c.cleanUp(cleanup.LateRequest)
 	}
@@ -146,12 +143,6 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.E
 	}
 	if a.Adopt && r.Held {
 		c.Metadata, c.Keys.Shared = r.Metadata, r.Shared // no Lock reads them yet
-		c.resumed = a.From == ""
-	}
-	if err == nil && !a.Adopt && !r.Held && !r.Revoked { // its owner may never release it
-		c.mu.Lock()
-		c.rememberTicket()
-		c.mu.Unlock()
 	}
 	r.Sent = call.Sent
 	return r, err
@@ -188,7 +179,6 @@ func (c *singleClaim) released(ctx context.Context) {
 // cleanUp gives the cleaner one task per ticket. c.mu must be held.
 func (c *singleClaim) cleanUp(why cleanup.Reason) {
 	state := c.Take()
-	c.rememberTicket()
 	for _, inbox := range c.earlier {
 		c.addTask(why, inbox, cleanup.State{MayExist: true, Unanswered: state.Unanswered, Calls: slices.Clone(state.Calls)})
 	}

@@ -53,13 +53,8 @@ func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *tra
 		c.released(ctx)
 		c.mu.Unlock()
 	}
-	switch next, ok := successor.(*singleClaim); {
-	case ok && transport.MaybeExecuted(err):
+	if next, ok := successor.(*singleClaim); ok && transport.MaybeExecuted(err) {
 		next.trackUnanswered(call)
-	case ok && r.Next == protocol.NextQueued:
-		next.mu.Lock()
-		next.queued = true
-		next.mu.Unlock()
 	}
 	return r, err
 }

@@ -17,10 +17,6 @@ type Single struct {
 	cfg            *protocol.Config
 	cleaner        *cleanup.Cleaner
 	replicaTimeout time.Duration
-
-	// Every contended section ends a ticket. Keeping those apart stops them from
-	// displacing the rarer tickets that were withdrawn or whose lock was lost.
-	released, withdrawn endedTickets
 }
 
 // NewSingle returns the backend for one Redis. A nonzero replicaTimeout extends

@@ -27,7 +27,6 @@ const (
 	CallerLeft    Reason = "the call ended without the lock"
 	ReleaseFailed Reason = "the release failed"
 	LateRequest   Reason = "a request may have run after the release"
-	StrayGrant    Reason = "the lock was granted to a ticket that had ended"
 	Revoked       Reason = "the lock was revoked"
 	TokenReplaced Reason = "the lock has a new token"
 )

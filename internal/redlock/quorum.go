@@ -83,6 +83,3 @@ func (q *Quorum) Coalesce(n int) {
 
 // NodeFor returns no server, because waiters subscribe on all of them.
 func (q *Quorum) NodeFor(string) (addr string, on transport.Subscriber) { return "", nil }
-
-// Pushed does nothing, because nodes push no grants.
-func (q *Quorum) Pushed(string) {}

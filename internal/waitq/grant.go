@@ -44,6 +44,14 @@ func ParseGrant(payload string) (token string, g Grant, ok bool) {
 	return token, g, token != "" && errFence == nil && errTime == nil && errHolders == nil && shared == (g.Holders > 0) && g.Fence >= 0
 }
 
+// AnnouncedLease returns the ms that the holder has left, if g is such an
+// announcement instead of a grant.
+func (g Grant) AnnouncedLease() (ms int64, ok bool) { return g.Server, g.Fence == 0 && g.Server > 0 }
+
+// PromptsHolder reports whether g, instead of a grant, is a request to check the
+// lock that applies to a holder too.
+func (g Grant) PromptsHolder() bool { return g.Fence == 0 && g.Server == 0 }
+
 // A registration ties the two clocks together: it holds the local time before a
 // ticket was sent and the server time at which it was queued.
 type registration struct {

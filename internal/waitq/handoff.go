@@ -65,8 +65,8 @@ func (q *Queue) endHandoff(w *Waiter, r protocol.ReleaseReply, err error, now ti
 // pushed delivers a message from the inbox to w. Anything but a plausible grant
 // or an announced lease triggers an attempt.
 func (q *Queue) pushed(w *Waiter, g Grant, now time.Time) {
-	if g.Fence == 0 && g.Server > 0 && w.state == queued {
-		q.standBy(w, time.Duration(min(g.Server, q.poll.Milliseconds()))*time.Millisecond, now)
+	if left, ok := g.AnnouncedLease(); ok && w.state == queued {
+		q.standBy(w, time.Duration(min(left, q.poll.Milliseconds()))*time.Millisecond, now)
 		return
 	}
 	if g.Fence == 0 || w.registered.none() || !plausible(g, w.registered, now) {

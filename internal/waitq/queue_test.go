@@ -279,7 +279,6 @@ func TestOnlyHeadSendsTicket(t *testing.T) {
 	q.add("a")
 	w := q.add("b")
 	require.Equal(t, Attempt{Waiting: true}, q.beginAttempt(w, q.inbox, q.now))
-	require.NotNil(t, w.Wake())
 	q.endAttempt(w, answer{Left: time.Hour}, nil, q.now)
 	requireParked(t, w)
 }

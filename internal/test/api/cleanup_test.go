@@ -569,51 +569,28 @@ func keepInboxOpen(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
 }
 
 // A failover brings back a ticket whose cleanup has long finished.
-func TestGrantToForgottenTicketIsGivenBack(t *testing.T) {
-	// Each of these ends a lock that the ticket was granted.
-	for name, end := range map[string]func(t *testing.T, r *fakeRedis, lk *redislock.Locker, lock *redislock.Lock){
-		"withdrawn": nil,
-		"released": func(t *testing.T, _ *fakeRedis, _ *redislock.Locker, lock *redislock.Lock) {
-			require.NoError(t, lock.Release(t.Context()))
-		},
-		"lost": func(t *testing.T, r *fakeRedis, _ *redislock.Locker, lock *redislock.Lock) {
-			r.Del("lock:a")
-			require.ErrorIs(t, lock.Extend(t.Context(), time.Hour), redislock.ErrNotHeld)
-		},
-		"resumed and released": func(t *testing.T, _ *fakeRedis, lk *redislock.Locker, lock *redislock.Lock) {
-			resumed, err := lk.Resume(t.Context(), "a", lock.Detach(), time.Hour)
-			require.NoError(t, err)
-			require.NoError(t, resumed.Release(t.Context()))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
-				keepInboxOpen(t, r, lk)
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				waiter := waitFor(ctx, lk, "a", time.Hour)
-				synctest.Wait()
-				tickets, err := r.ZMembers("{lock:a}:queue")
-				require.NoError(t, err)
-				if end != nil {
-					require.NoError(t, holder.Release(ctx))
-					end(t, r, lk, servedNow(t, waiter))
-					holder = r.acquire("a", time.Hour)
-				}
-				cancel()
-				time.Sleep(time.Minute)
-				require.Zero(t, r.QueueLen("a"))
+func TestRevivedTicketCostsOneTTL(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		const ttl = 10 * time.Second
+		lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
+		keepInboxOpen(t, r, lk)
+		ctx, cancel := context.WithCancel(t.Context())
+		waitFor(ctx, lk, "a", ttl)
+		synctest.Wait()
+		tickets, err := r.ZMembers("{lock:a}:queue")
+		require.NoError(t, err)
+		cancel()
+		time.Sleep(time.Minute)
+		require.Zero(t, r.QueueLen("a"))
 
-				_, err = r.ZAdd("{lock:a}:queue", 1, tickets[0])
-				require.NoError(t, err)
-				next := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
-				synctest.Wait()
-				require.NoError(t, holder.Release(t.Context()))
-				require.NoError(t, servedNow(t, next).Release(t.Context()))
-			})
-		})
-	}
+		_, err = r.ZAdd("{lock:a}:queue", 1, tickets[0])
+		require.NoError(t, err)
+		next := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
+		synctest.Wait()
+		require.NoError(t, holder.Release(t.Context()))
+		time.Sleep(ttl + 100*time.Millisecond)
+		require.NoError(t, servedNow(t, next).Release(t.Context()))
+	})
 }
 
 func TestRepeatedGrantSparesHeldAndDetachedLocks(t *testing.T) {
