@@ -73,11 +73,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 
 	case on == onRelease && from != stateReleasing:
 		l.state, l.runsFn, moved = stateReleasing, false, true
-		l.release = &l.firstRelease
-		if l.release.done != nil {
-			l.release = new(release)
-		}
-		l.release.done = make(chan struct{})
+		l.release = &release{done: make(chan struct{})}
 
 	case on == onSend && from == stateReleasing:
 		moved = l.term.Err() == nil && l.term.End(l.failed(opHold, ErrReleased))

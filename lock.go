@@ -43,7 +43,6 @@ type Lock struct {
 	minHold      time.Duration // counted from the grant
 	extending    chan struct{} // serializes Extend; allocated on demand
 	release      *release      // the latest release, or nil
-	firstRelease release       // saves an allocation
 	siblings     []*Lock       // the token's other handles, as of the releases
 	settle       *time.Timer   // ends stateUnconfirmed
 

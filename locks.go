@@ -105,8 +105,8 @@ func isReleasedOrDetached(err error) bool {
 	return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached)
 }
 
-// startReleases is Lock.startRelease for many locks. The first lock is sent
-// last, so that a set that waits for it finds the others free.
+// startReleases is Lock.startRelease for many locks. The first locks are sent
+// last, so that a set that waits for them finds the others free.
 func startReleases(ctx context.Context, locks []*Lock) []*release {
 	releases := make([]*release, len(locks))
 	var unsent []int
@@ -121,21 +121,14 @@ func startReleases(ctx context.Context, locks []*Lock) []*release {
 	}
 	size := locks[0].lk.windowSize()
 	locks[0].lk.backend.Coalesce(min(len(unsent), size))
-	if len(unsent) <= size {
-		for _, i := range unsent {
-			locks[i].releaseAsync(ctx, releases[i])
-		}
-		return releases
-	}
-	detached := context.WithoutCancel(ctx)
 	outage := breaker{limit: size}
 	go window.Each(len(unsent), size, func(i int) {
 		l, r := locks[unsent[i]], releases[unsent[i]]
 		if err := outage.err(); err != nil {
-			l.completeRelease(detached, r, err)
+			l.completeRelease(ctx, r, err)
 			return
 		}
-		outage.record(l.retryRelease(detached, r, nil))
+		outage.record(l.releaseInBackground(ctx, r))
 	})
 	return releases
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
-	"github.com/redislock/redislock/internal/waitq"
 )
 
 // releaseGrace is how long Release keeps waiting after its context has ended,
@@ -57,7 +56,7 @@ func (l *Lock) Release(ctx context.Context) error {
 	case ctx.Done() == nil:
 		l.releaseInline(ctx, r)
 	default:
-		l.releaseAsync(ctx, r)
+		go l.releaseInBackground(ctx, r)
 	}
 	err := l.awaitRelease(ctx, r, &deadline.Budget{Cancel: ctx.Done(), Grace: releaseGrace})
 	if err == nil {
@@ -71,10 +70,9 @@ func (l *Lock) Release(ctx context.Context) error {
 // whether or not a caller waits for it in awaitRelease:
 //
 //  1. beginRelease stops renewal.
-//  2. releaseInline or releaseAsync makes the attempts.
+//  2. releaseInline or releaseInBackground calls attemptRelease until it is done.
 //  3. OnWrite ends the token's handles just before a request is written.
-//  4. endReleaseAttempt interprets the reply or failure of each attempt.
-//  5. completeRelease records the result and wakes the callers.
+//  4. completeRelease records the result and wakes the callers.
 type release struct {
 	err  error         // what the next caller gets; guarded by Lock.mu
 	done chan struct{} // closed when completeRelease has finished
@@ -84,7 +82,7 @@ type release struct {
 func (l *Lock) startRelease(ctx context.Context) *release {
 	r, begun := l.beginRelease()
 	if begun {
-		l.releaseAsync(ctx, r)
+		go l.releaseInBackground(ctx, r)
 	}
 	return r
 }
@@ -124,14 +122,11 @@ func (l *Lock) beginRelease() (r *release, begun bool) {
 	return l.release, begun
 }
 
-// errGoexit is the result of a release whose goroutine a client hook has ended.
-var errGoexit = error(new(transport.PanicError))
-
 // releaseInline runs r in the goroutine of a caller that cannot be canceled,
 // which is much faster. To bound the wait, it stops retrying when the lease
 // has ended.
 func (l *Lock) releaseInline(ctx context.Context, r *release) {
-	err := errGoexit
+	err := transport.ErrGoexit
 	defer func() { l.completeRelease(ctx, r, err) }()
 	err = transport.Retry(ctx, func(unbatched bool) (stop bool, err error) {
 		stop, err = l.attemptRelease(ctx, unbatched)
@@ -139,69 +134,57 @@ func (l *Lock) releaseInline(ctx context.Context, r *release) {
 	})
 }
 
-// releaseAsync runs r in the background. If the backend allows it, the first
-// attempt uses a callback, because a goroutine that waits for the reply would
-// cost more than the request.
+// releaseInBackground runs r in a goroutine that outlives ctx.
 //
 // Attempts have no timeout besides the client's. Only the first reply can show
 // that the lock was lost, so it must not be discarded for being slow.
-func (l *Lock) releaseAsync(ctx context.Context, r *release) {
-	detached := context.WithoutCancel(ctx)
-	claim, ok := l.claim.(backend.ReleaseStarter)
-	if !ok {
-		go l.retryRelease(detached, r, nil)
-		return
-	}
-	request, a := l.beginReleaseAttempt()
-	claim.StartRelease(detached, request, func(reply protocol.ReleaseReply, err error) {
-		if stop, err := l.endReleaseAttempt(detached, a, reply, err); stop {
-			l.completeRelease(detached, r, err)
-		} else {
-			go l.retryRelease(detached, r, err)
-		}
-	})
-}
-
-// retryRelease makes the remaining attempts of r in a background goroutine.
-// first is the error of the first attempt, or nil if none was made.
-func (l *Lock) retryRelease(ctx context.Context, r *release, first error) (err error) {
-	err = errGoexit
+func (l *Lock) releaseInBackground(ctx context.Context, r *release) (err error) {
+	transport.GrowStack()
+	ctx, err = context.WithoutCancel(ctx), transport.ErrGoexit
 	defer func() { l.completeRelease(ctx, r, err) }()
-	return transport.RetryAfter(ctx, first, func(unbatched bool) (bool, error) {
-		return l.attemptRelease(ctx, unbatched)
+	return transport.Retry(ctx, func(unbatched bool) (bool, error) { return l.attemptRelease(ctx, unbatched) })
+}
+
+// attemptRelease sends one request and waits for the reply. It returns the result
+// of the release so far, and whether another attempt would be pointless.
+func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, _ error) {
+	began := releaseTime{time.Now(), !errors.Is(l.term.Err(), ErrLost) && !l.term.Expired()}
+	reply, err := l.sendRelease(ctx, began, unbatched)
+	switch {
+	case err != nil:
+		return !transport.IsTransient(err), err
+	case reply.Revoked, isRevoked(l.term.Err()):
+		return true, errRevoked
+	case reply.Found, l.freedByEarlierAttempt(reply):
+		return true, nil
+	}
+	return true, ErrNotHeld
+}
+
+// sendRelease sends a release that hands the lock to the next local waiter, if any.
+func (l *Lock) sendRelease(ctx context.Context, began releaseTime, unbatched bool) (reply protocol.ReleaseReply, err error) {
+	next, successor := l.lk.beginHandoff(l.spec)
+	err = transport.ErrGoexit
+	defer func() { // also if a client hook calls runtime.Goexit
+		maybeExecuted := transport.MaybeExecuted(err)
+		if err == nil || maybeExecuted {
+			l.releaseSent() // a mock of the client writes nothing
+		}
+		if maybeExecuted && l.unanswered.at.IsZero() {
+			l.unanswered = began
+		}
+		l.lk.endHandoff(ctx, successor, reply, err)
+	}()
+	return l.claim.Release(ctx, backend.ReleaseAttempt{
+		TTL: l.term.TTL(), Kept: l.minHoldArg(), Next: next,
+		Unbatched: unbatched, InDoubt: l.unanswered.inTime, WriteHook: (*releaseHook)(l),
 	})
-}
-
-// attemptRelease sends one request and waits for the reply.
-func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, err error) {
-	request, a := l.beginReleaseAttempt()
-	request.Unbatched = unbatched
-	var reply protocol.ReleaseReply
-	err = errGoexit
-	defer func() { stop, err = l.endReleaseAttempt(ctx, a, reply, err) }()
-	reply, err = l.claim.Release(ctx, request)
-	return false, err
-}
-
-// A releaseAttempt is the state of one request while it is in flight.
-type releaseAttempt struct {
-	successor *waitq.Waiter // the local waiter it hands the lock to, or nil
-	releaseTime
 }
 
 // A releaseTime says when an attempt to release began.
 type releaseTime struct {
 	at     time.Time
 	inTime bool // the lock was not known to be lost
-}
-
-// beginReleaseAttempt prepares a request. The caller must report its outcome to
-// endReleaseAttempt.
-func (l *Lock) beginReleaseAttempt() (request backend.ReleaseAttempt, a releaseAttempt) {
-	a.at, a.inTime = time.Now(), !errors.Is(l.term.Err(), ErrLost) && !l.term.Expired()
-	request = backend.ReleaseAttempt{TTL: l.term.TTL(), Kept: l.minHoldArg(), InDoubt: l.unanswered.inTime, WriteHook: (*releaseHook)(l)}
-	request.Next, a.successor = l.lk.beginHandoff(l.spec)
-	return request, a
 }
 
 // minHoldArg returns the minimum hold and the server time it counts from. The
@@ -236,28 +219,6 @@ func (l *Lock) releaseSent() {
 	for _, sibling := range siblings {
 		sibling.lose(errReleasedByOther)
 	}
-}
-
-// endReleaseAttempt interprets the outcome of a request. It returns the result
-// of the release so far, and whether another attempt would be pointless.
-func (l *Lock) endReleaseAttempt(ctx context.Context, a releaseAttempt, reply protocol.ReleaseReply, err error) (stop bool, _ error) {
-	maybeExecuted := transport.MaybeExecuted(err)
-	if err == nil || maybeExecuted {
-		l.releaseSent() // a mock of the client writes nothing
-	}
-	if maybeExecuted && l.unanswered.at.IsZero() {
-		l.unanswered = a.releaseTime
-	}
-	l.lk.endHandoff(ctx, a.successor, reply, err)
-	switch {
-	case err != nil:
-		return !transport.IsTransient(err), err
-	case reply.Revoked, isRevoked(l.term.Err()):
-		return true, errRevoked
-	case reply.Found, l.freedByEarlierAttempt(reply):
-		return true, nil
-	}
-	return true, ErrNotHeld
 }
 
 // freedByEarlierAttempt reports whether to credit an earlier attempt, whose

@@ -12,7 +12,6 @@ import (
 
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/memnet"
-	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -72,14 +71,13 @@ func TestReleaseReplyDecidesErr(t *testing.T) {
 func TestLateRetryKeepsTimelyReleaseValid(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lock := r.acquire("a", time.Minute)
-		for _, inTime := range []bool{true, false} {
-			_, a := lock.beginReleaseAttempt()
-			require.Equal(t, inTime, a.inTime)
-			_, err := lock.endReleaseAttempt(t.Context(), a, protocol.ReleaseReply{}, io.EOF)
+		for range 2 { // the second attempt comes after the lease
+			r.Net.Fail(opRelease, memnet.CutReply, 1)
+			_, err := lock.attemptRelease(t.Context(), false)
 			require.ErrorIs(t, err, io.EOF)
 			time.Sleep(time.Minute)
 		}
-		_, err := lock.endReleaseAttempt(t.Context(), releaseAttempt{}, protocol.ReleaseReply{}, nil)
+		_, err := lock.attemptRelease(t.Context(), false)
 		require.NoError(t, err)
 	})
 }

@@ -74,13 +74,6 @@ type AcquireAttempt struct {
 	Waiting   bool // it is waiting already, and a lost reply must not hold up a grant
 }
 
-// A ReleaseStarter is a Claim that can release without occupying a goroutine.
-type ReleaseStarter interface {
-	// StartRelease is like Release, but returns at once and passes the outcome
-	// to done, which must not block. Only the client's timeouts apply.
-	StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error))
-}
-
 // An ExtendAttempt describes one request to set the lease.
 type ExtendAttempt struct {
 	TTL       time.Duration

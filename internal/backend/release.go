@@ -7,17 +7,22 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error) {
+func (c *singleClaim) Release(ctx context.Context, a ReleaseAttempt) (r protocol.ReleaseReply, err error) {
 	call, reply, err := c.s.conn.Send(ctx, c.releaseRequest(a))
-	return c.endRelease(ctx, a.Next.To, call, reply, err)
-}
-
-func (c *singleClaim) StartRelease(ctx context.Context, a ReleaseAttempt, done func(protocol.ReleaseReply, error)) {
-	call := c.s.conn.Start(ctx, c.releaseRequest(a))
-	call.WhenDone(func() {
-		reply, err := c.s.conn.Result(ctx, call)
-		done(c.endRelease(ctx, a.Next.To, call, reply, err))
-	})
+	if err == nil {
+		r, err = protocol.ParseRelease(reply)
+	}
+	r.Sent = call.Sent
+	if err == nil {
+		c.mu.Lock()
+		c.MayExist = c.MayExist && c.inbox != "" && call.FellBack() // it missed the queue
+		c.released(ctx)
+		c.mu.Unlock()
+	}
+	if next, ok := a.Next.To.(*singleClaim); ok && transport.MaybeExecuted(err) {
+		next.trackUnanswered(call)
+	}
+	return r, err
 }
 
 // releaseRequest records an attempt to release and returns its request.
@@ -39,22 +44,4 @@ func (c *singleClaim) releaseRequest(a ReleaseAttempt) transport.Request {
 	request := args.Request(c.s.cfg, c.s.replyTimeout(a.TTL), &c.Keys)
 	request.Unbatched, request.WriteHook = a.Unbatched, a.WriteHook
 	return request
-}
-
-// endRelease records the outcome of call. successor may be nil.
-func (c *singleClaim) endRelease(ctx context.Context, successor Claim, call *transport.Call, reply string, err error) (r protocol.ReleaseReply, _ error) {
-	if err == nil {
-		r, err = protocol.ParseRelease(reply)
-	}
-	r.Sent = call.Sent
-	if err == nil {
-		c.mu.Lock()
-		c.MayExist = c.MayExist && c.inbox != "" && call.FellBack() // it missed the queue
-		c.released(ctx)
-		c.mu.Unlock()
-	}
-	if next, ok := successor.(*singleClaim); ok && transport.MaybeExecuted(err) {
-		next.trackUnanswered(call)
-	}
-	return r, err
 }

@@ -45,23 +45,19 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // returns stop, or when ctx ends. It calls try at least once, even if ctx has
 // ended. The last attempt is unbatched if the error before it satisfies
 // [MaybeCollateral]. Attempts that a [StalePool] explains are not counted.
-func Retry(ctx context.Context, try func(unbatched bool) (stop bool, err error)) error {
-	return RetryAfter(ctx, nil, try)
-}
-
-// RetryAfter is like Retry, but counts a non-nil err as a failed first attempt.
-func RetryAfter(ctx context.Context, err error, try func(unbatched bool) (stop bool, err error)) error {
+func Retry(ctx context.Context, try func(unbatched bool) (stop bool, err error)) (err error) {
 	var b Backoff
 	var pool StalePool
-	for failed := 0; ; {
-		if err != nil && (ctx.Err() != nil || !pool.Explains(err)) {
-			if failed++; failed == MaxAttempts || !Sleep(ctx, b.Next()) {
-				return err
-			}
-		}
+	for attempt := 1; ; {
 		var stop bool
-		stop, err = try(failed == MaxAttempts-1 && MaybeCollateral(err))
-		if stop || err == nil || !IsTransient(err) {
+		stop, err = try(attempt == MaxAttempts && MaybeCollateral(err))
+		switch {
+		case stop || err == nil || !IsTransient(err):
+			return err
+		case ctx.Err() == nil && pool.Explains(err):
+		case attempt < MaxAttempts && Sleep(ctx, b.Next()):
+			attempt++
+		default:
 			return err
 		}
 	}

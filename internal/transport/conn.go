@@ -39,11 +39,6 @@ func (conn Conn) SendTimed(ctx context.Context, r Request) (*Call, string, error
 	return c, "", conn.callerError(ctx, bounded.Err(), c)
 }
 
-// Result returns the outcome of a finished call that was made with Start.
-func (conn Conn) Result(ctx context.Context, c *Call) (string, error) {
-	return c.Reply, conn.callerError(ctx, c.Err, c)
-}
-
 // callerError converts a context error to a timeout, unless it was the caller's
 // own context that ended.
 func (conn Conn) callerError(ctx context.Context, err error, c *Call) error {

@@ -15,8 +15,14 @@ type PanicError struct {
 	stack string
 }
 
+// ErrGoexit is the result of work whose goroutine a client hook has ended. The
+// stack has been logged with the error of the request.
+var ErrGoexit error = &PanicError{failure: failure{text: goexitText, class: MayHaveRun | Collateral}}
+
+const goexitText = "a hook or mock of the client called runtime.Goexit"
+
 func newPanicError(value any) *PanicError {
-	text := "a hook or mock of the client called runtime.Goexit"
+	text := goexitText
 	if value != nil {
 		text = fmt.Sprintf("a hook or mock of the client panicked: %v", value)
 	}

@@ -128,7 +128,7 @@ func (p *pipeline) endTrip(id int) {
 
 // run sends batch and then serves the queue for as long as there is room.
 func (p *pipeline) run(id int, batch []*Call) {
-	growStack(0)
+	GrowStack()
 	defer func() {
 		if batch != nil { // a client hook called runtime.Goexit
 			p.endTrip(id)
@@ -198,14 +198,15 @@ func (p *pipeline) flushLater() {
 	p.flush(time.Now())
 }
 
-// growStack grows the stack of a new goroutine to the size that a round trip
+// GrowStack grows the stack of a new goroutine to the size that a round trip
 // needs while it is still nearly empty. Growing it deep inside go-redis means
 // adjusting every frame, which costs more than the request itself (see
 // BenchmarkSeparateNames). A long-lived goroutine would avoid the cost, but a
 // Locker has no Close to stop it.
-//
+func GrowStack() { useStack(0) }
+
 //go:noinline
-func growStack(zero int) byte {
+func useStack(zero int) byte {
 	var frame [14 << 10]byte
 	return frame[zero]
 }

@@ -212,7 +212,8 @@ func TestVeryLateAcquireIsCleanedUp(t *testing.T) {
 
 // A canceled waiter's ticket arrives between two cleanup attempts and is then
 // granted the lock.
-func TestGrantDuringCleanupIsReleasedImmediately(t *testing.T) {
+// A request arrives late, between two repeats of its cleanup, and queues a ticket.
+func TestGrantDuringCleanupIsReleased(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		holder, waiters := r.lockerOn(r.Connect()), r.lockerOn(r.Connect(), redislock.WithPollInterval(time.Hour))
 		lock, err := holder.TryAcquire(t.Context(), "a", time.Hour)
@@ -240,7 +241,7 @@ func TestGrantDuringCleanupIsReleasedImmediately(t *testing.T) {
 		require.Equal(t, cleanups, r.Requests(opRelease))
 		require.Contains(t, r.QueueKeys(), "{lock:a}:queue")
 		require.NoError(t, lock.Release(t.Context()))
-		time.Sleep(time.Millisecond)
+		time.Sleep(cleanupWindow)
 		require.False(t, r.Exists("lock:a"), "the orphaned grant should be released")
 	})
 }
