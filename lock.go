@@ -326,7 +326,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	case <-ctx.Done():
 		return transport.ContextError(ctx)
 	}
-	if err := l.checkExtendable(); err != nil {
+	if err := l.checkHeld(); err != nil {
 		return err
 	}
 
@@ -362,7 +362,7 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 	case reply.Floor > 0:
 		l.term.SetFloor(reply.Floor)
 	}
-	if ended := l.checkExtendable(); ended != nil {
+	if ended := l.checkHeld(); ended != nil {
 		return true, ended // a handle never comes back, whatever Redis did
 	}
 	switch {
@@ -372,26 +372,24 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 		l.lose(errGone)
 		return true, ErrNotHeld
 	}
-	extended := l.term.Extended(reply.Sent, ttl)
-	if !extended || l.releaseBegun() {
-		return true, l.checkExtendable() // it ended since the check above
-	}
-	return true, nil
+	l.term.Extended(reply.Sent, ttl)
+	return true, l.checkHeld() // it may have ended since the check above
 }
 
-// checkExtendable returns the reason that the lock cannot be extended, or nil.
-// Even a failed release counts, since it may still take effect or be repeated.
-func (l *Lock) checkExtendable() error {
-	if !l.releaseBegun() && l.cause() == nil {
-		return nil
-	}
+// checkHeld returns nil if the holder may still use and extend the lock, or else
+// the reason. Even a failed release counts, since it may still take effect or be
+// repeated.
+func (l *Lock) checkHeld() error {
+	ended := l.cause()
 	switch {
-	case errors.Is(l.term.Err(), ErrDetached):
+	case errors.Is(ended, ErrDetached):
 		return ErrDetached
-	case l.releaseBegun():
+	case l.satisfies(func(l *Lock) bool { return l.release != nil }):
 		return ErrReleased
+	case ended != nil:
+		return ErrNotHeld
 	}
-	return ErrNotHeld
+	return nil
 }
 
 // Detach ends the handle without releasing the lock, and returns its token.
@@ -413,13 +411,6 @@ func (l *Lock) Detach() string {
 		return ""
 	}
 	return l.spec.Token.Text
-}
-
-// releaseBegun reports whether Release or Detach has been called.
-func (l *Lock) releaseBegun() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.release != nil
 }
 
 // asHolder describes the lock for the errors of local waiters.

@@ -114,7 +114,7 @@ func runUnder[G guard](ctx context.Context, g G, fn func(context.Context, G) err
 }
 
 func (l *Lock) holds(on backend.Backend, key string) bool {
-	return l.spec.Keys.Lock == key && l.lk.backend == on && !l.releaseBegun() && l.cause() == nil
+	return l.spec.Keys.Lock == key && l.lk.backend == on && l.checkHeld() == nil
 }
 
 // lost ignores a loss that only the release found, which finish reports.

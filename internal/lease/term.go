@@ -194,16 +194,16 @@ func (t *Term) Advance(d time.Duration) {
 }
 
 // Extended records that an extension sent at the given time set the lease to
-// ttl. It returns false if the term has ended.
+// ttl. It does nothing if the term has ended.
 //
 // If a renewal sent after the extension is already confirmed and expires later,
 // its expiry is kept. That renewal requested at most ttl, so the server keeps
 // the later expiry whichever request it executes first.
-func (t *Term) Extended(sent time.Time, ttl time.Duration) bool {
+func (t *Term) Extended(sent time.Time, ttl time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Err() != nil {
-		return false
+		return
 	}
 	t.epoch++
 	t.renewErr = nil
@@ -213,7 +213,6 @@ func (t *Term) Extended(sent time.Time, ttl time.Duration) bool {
 		t.lease, t.setback = last, setback
 	}
 	t.resetTimer()
-	return true
 }
 
 // Renewal is an attempt to renew a lease.

@@ -96,7 +96,7 @@ func TestExtensions(t *testing.T) {
 		term := start(t, new(Clocks), time.Minute)
 		remaining := func() time.Duration { return term.Remaining().Round(time.Second) }
 
-		require.True(t, term.Extended(time.Now(), 10*time.Minute))
+		term.Extended(time.Now(), 10*time.Minute)
 		require.Equal(t, 594*time.Second, remaining())
 		term.Shorten(5 * time.Minute)
 		require.Equal(t, 297*time.Second, remaining(), "the cap applies before the request is sent")
@@ -106,18 +106,20 @@ func TestExtensions(t *testing.T) {
 
 		term.MayBeCutTo(2 * time.Minute)
 		term.MayBeCutTo(3 * time.Minute)
-		require.True(t, term.Extended(time.Now(), 10*time.Minute))
+		term.Extended(time.Now(), 10*time.Minute)
 		require.Equal(t, 119*time.Second, remaining(), "an earlier extension may still execute")
 		require.Equal(t, 10*time.Minute, term.TTL())
 		term.SetFloor(4 * time.Minute)
-		require.True(t, term.Extended(time.Now(), 10*time.Minute))
+		term.Extended(time.Now(), 10*time.Minute)
 		require.Equal(t, 238*time.Second, remaining())
 
 		time.Sleep(237 * time.Second)
 		require.False(t, hasEnded(term))
 		time.Sleep(2 * time.Second)
 		require.True(t, hasEnded(term))
-		require.False(t, term.Extended(time.Now(), time.Hour))
+		until := term.Until()
+		term.Extended(time.Now(), time.Hour)
+		require.Equal(t, until, term.Until())
 	})
 }
 
@@ -130,12 +132,12 @@ func TestConfirmedIgnoresRaisedFloor(t *testing.T) {
 		return d
 	}
 	term.SetFloor(time.Minute)
-	require.True(t, term.Extended(time.Now(), 10*time.Minute))
+	term.Extended(time.Now(), 10*time.Minute)
 	term.SetFloor(time.Hour)
 	require.Equal(t, time.Minute, trusted())
 	term.Shorten(30 * time.Second)
 	require.Equal(t, 30*time.Second, trusted())
-	require.True(t, term.Extended(time.Now(), 10*time.Minute))
+	term.Extended(time.Now(), 10*time.Minute)
 	require.Equal(t, 10*time.Minute, trusted())
 }
 
@@ -181,7 +183,7 @@ func TestRenewals(t *testing.T) {
 
 		term.Shorten(time.Hour)
 		r = term.BeginRenewal()
-		require.True(t, term.Extended(time.Now(), time.Hour))
+		term.Extended(time.Now(), time.Hour)
 		term.Renewed(r, time.Now(), nil)
 		require.Equal(t, time.Hour, term.TTL(), "an extension that ends meanwhile sets the TTL for later renewals")
 		require.Equal(t, time.Hour-Margin(time.Hour), term.Remaining())
@@ -218,7 +220,7 @@ func TestSlowExtensionKeepsOnlyALaterRenewal(t *testing.T) {
 			require.False(t, term.Shorten(ttl))
 			time.Sleep(time.Second)
 			term.Renewed(term.BeginRenewal(), time.Now(), nil)
-			require.True(t, term.Extended(sent, ttl))
+			term.Extended(sent, ttl)
 			require.Equal(t, want, term.Remaining(), ttl)
 		}
 	})
