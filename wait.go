@@ -31,7 +31,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	w.Shared, w.Limit = a.Keys.Shared, a.Limit
 	w.Done = ctx.Done()
 	w.Deadline, _ = ctx.Deadline()
-	w.RunsFunc = a.opts.runsFn
+	w.RunsFunc = a.opts.runsFn && !a.opts.inSet // a set cancels ctx once it is complete
 	requestCtx := ctx
 	if a.opts.hasWait {
 		a.waitLimit = deadline.NewLimit(a.opts.wait)

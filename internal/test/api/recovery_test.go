@@ -178,3 +178,18 @@ func TestDistantPoolRecoversFromOneTimeout(t *testing.T) {
 		p.requireNormal(t, 3*time.Second)
 	})
 }
+
+// A set waits under a context of its own, whose end is no timeout.
+func TestPoolOfSetsKeepsPlainOrder(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		withSet := func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, _ ...redislock.AcquireOption) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer time.AfterFunc(limit, cancel).Stop()
+			return lk.WithLocks(ctx, []string{"a", "b"}, time.Minute, func(ctx context.Context, _ *redislock.Locks) error {
+				return work(ctx, nil)
+			})
+		}
+		pools["one process"].start(r, withSet).requireNormal(t, 10*time.Second)
+	})
+}
