@@ -4,7 +4,7 @@
 -- Keys: lock, fence, queue, leases, holders.
 -- Replies:
 --   "fence time[ holders]"                    granted; holders if it is shared
---   "REFUSED left time check fence holder"    see refusal.lua; left is LEFT_REVOKED
+--   "REFUSED left time queued fence holder"   see refusal.lua; left is LEFT_REVOKED
 --                                             if this token's lock was revoked
 
 local token, value, ttl, retention = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -35,8 +35,6 @@ end
 
 -- include: value
 -- include: refusal
--- include: heir
--- include: lookouts
 
 place = place and place ~= '0' and tonumber(place)
 
@@ -49,11 +47,6 @@ local current
 local record = redis.pcall('GET', KEYS[2])
 local last_minted = not failed(record) and fence_in(record)
 
--- Returns when a caller that is queued should check for an expiry.
-local function duty()
-  return heir_state(last_minted) and duty_of(ticket, current and string.find(current, '^kept:')) or CHECK_ON_TIME
-end
-
 if not taken then
   current = redis.pcall('GET', KEYS[1])
   if failed(record) then return refused('GET', record) end
@@ -64,9 +57,7 @@ if not taken then
 
   local marker = string.find(current, '^%l+:')
   if not marker and not owns(current, token) then
-    -- A newcomer will soon check anyway, so a busy lock need not find its duty.
-    local check = wait() and (place and duty() or CHECK_ON_TIME)
-    return answer(token, refusal(check, describe_exclusive(current, last_minted)))
+    return answer(token, refusal(wait(), describe_exclusive(current, last_minted)))
   end
 end
 
@@ -86,17 +77,14 @@ local own = {
 -- Refuses the request. The lease in the reply is retry, if that is set.
 local function refuse(queued, holder, fence, retry)
   local left, description = describe(holder, fence)
-  return refusal(queued and (retry and CHECK_ON_TIME or duty()), retry or left, description)
+  return refusal(queued, retry or left, description)
 end
 
 -- Grants the request, whose token is in the lock key. A shared request shares the
 -- lock, even if a format 2 script granted it, and admits the waiters that fit.
 local function complete(fence, err)
   if err then return err end
-  if not limit then
-    if contended then presume_heir() end
-    return fence .. ' ' .. at
-  end
+  if not limit then return fence .. ' ' .. at end
   own.fence = fence
   if not join(own, 0) then
     redis.call('DEL', KEYS[1])
@@ -119,35 +107,11 @@ local function conclude(queued, last)
   end
   if own.grant and not own.holders then return complete(own.fence) end
   if own.grant or own.err then return own.grant or own.err end
-  last_minted = last.fence
   return refuse(queued, redis.call('GET', KEYS[1]), last.fence)
-end
-
--- A presumed heir may be frozen, so it gets only a short lease, which its retry
--- confirms. If that expires, it was a grant that went unused.
-local function offer(heir)
-  heir.ttl = tostring(RESPONSE_WINDOW)
-  return grant(heir, retention) and push(heir) and heir
-end
-
-local function serve_heir(state)
-  local queued = wait()
-  local heir = next_waiter(own)
-  if state == PRESUMED and heir ~= own then
-    local offered = offer(heir)
-    -- Somebody has to notice if the offer expires.
-    if offered and not queued then alert_lookouts(RETRY_NOW) end
-    return conclude(queued, offered)
-  end
-  local last = serve(heir, retention, own)
-  if last then alert_lookouts(last.ttl, ticket) end
-  return conclude(queued, last)
 end
 
 -- The request has taken the lock key, but waiters may have a better right to it.
 local function defer_to_waiters()
-  local state = contended and heir_state(last_minted)
-  if state then return serve_heir(state) end
   local others = contended and recall_waiters(ticket) or 0
   if others > 0 then
     local queued = wait()
@@ -161,18 +125,15 @@ local function defer_to_waiters()
 end
 
 -- A repeated request never shortens the lease, since it may arrive after an
--- extension. It does rewrite an equal one, to give WAIT something to wait for.
+-- extension. It does rewrite an equal one, to give WAIT something to wait for. A
+-- shorter one may be the trial lease that release e6c2439 grants after an expiry.
 local function confirm()
-  local left = redis.call('PTTL', KEYS[1])
-  if left <= tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
-  -- The lookouts are about to check on an offer.
-  if contended and left <= RESPONSE_WINDOW then alert_lookouts(ttl) end
+  if redis.call('PTTL', KEYS[1]) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
   return complete(current_fence(last_minted, retention))
 end
 
 local function wait_at_marker()
   local queued = wait()
-  if queued and string.find(current, '^kept:') then make_heir(ticket) end
   local ended, retry = roll_state(current)
   if ended then return conclude(queued, serve(next_waiter(own), retention, own)) end
   return refuse(queued, current, last_minted, retry)

@@ -1,7 +1,7 @@
 -- Sets the lease if the token holds the lock.
 --
--- Keys: lock, fence and queue, or fewer on a quorum and while a cluster moves the
--- slot, or all five for a token that may be a shared holder.
+-- Keys: lock and fence, or the lock alone while a cluster moves the slot, or all
+-- five for a token that may be a shared holder.
 -- Replies:
 --   "DONE"                           extended; the fence was not needed
 --   "DONE fence[ metadata]"          extended; metadata only in mode 'adopt'
@@ -18,7 +18,6 @@ local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- include: reply
 -- include: value
 -- include: fence
--- include: heir
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
 local function extended(code, recorded, metadata)
@@ -40,7 +39,6 @@ if failed(current) then return refused('GET', current) end
 if owns(current, token) then
   local recorded = mode ~= 'grow' and last_fence()
   if mode ~= 'grow' or redis.call('PTTL', KEYS[1]) < tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
-  if KEYS[3] then presume_heir() end
   return answer(token, extended(DONE, recorded, string.sub(current, #token + 1)))
 end
 

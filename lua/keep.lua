@@ -7,18 +7,16 @@
 
 -- include: reply
 -- include: hold
--- include: heir
--- include: lookouts
 -- include: recall
 -- include: successor
 
 -- The waiters have set their timers by a lease that may be much longer than the
--- hold. The first one becomes a ready heir by retrying, if there is time for that.
+-- hold. The first one retries, and so learns when to check. The others are told
+-- the hold, and check a little after its end unless they have been recalled.
 local function announce_hold(left)
-  local text = queue_head()
-  local first = text and parse_ticket(text)
-  if first and push(first) and tonumber(left) <= RESPONSE_WINDOW then make_heir(text) end
-  if text then alert_lookouts(left, text) end
+  for i, waiter in ipairs(tickets_between('0', LAST_RANK)) do
+    push(waiter, '0 ' .. (i == 1 and RETRY_NOW or left))
+  end
 end
 
 do

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock/internal/protocol"
+	_ "github.com/redislock/redislock/internal/test/onethread"
 )
 
 // A release hands the lock over at once, and its retry finds the next holder.

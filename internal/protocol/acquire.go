@@ -55,8 +55,8 @@ type AcquireReply struct {
 	HolderKnown bool          // Fence and Value describe the holder
 	Value       string        // the lock's value without the token
 
-	// These describe a queued ticket.
-	Place   int64         // in a quorum's queue; on one Redis that is Server
+	// These describe a ticket in a quorum's queue.
+	Place   int64         // on one Redis, the place is Server
 	Stagger time.Duration // how long after Left to check, so that those ahead go first
 
 	// The backend sets these.
@@ -66,14 +66,6 @@ type AcquireReply struct {
 
 // leftRevoked replaces the remaining lease in the reply to a revoked token.
 const leftRevoked = -3
-
-const (
-	// checkSlot is the time between the slots in which waiters check for an
-	// expiry. It exceeds the jitter of their timers.
-	checkSlot = 15 * time.Millisecond
-	// lastSlot keeps a malformed reply from overflowing a duration.
-	lastSlot = 1 << 20
-)
 
 // ParseAcquire parses the reply of acquire.lua.
 func ParseAcquire(reply string) (AcquireReply, error) {
@@ -100,11 +92,7 @@ func parseRefusal(reply string) (AcquireReply, error) {
 	if n[0] == leftRevoked {
 		return AcquireReply{Server: n[1], Revoked: true}, nil
 	}
-	r := AcquireReply{Left: duration(n[0]), Server: n[1], HolderKnown: true, Fence: n[3], Value: value}
-	if slot := n[2]; slot > 0 {
-		r.Queued, r.Stagger = true, time.Duration(min(slot, lastSlot)-1)*checkSlot
-	}
-	return r, nil
+	return AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] > 0, HolderKnown: true, Fence: n[3], Value: value}, nil
 }
 
 // LeftBy reports whether an answered call left a lock or ticket in Redis, for its

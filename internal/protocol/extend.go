@@ -25,8 +25,6 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	script, needed, fallback := "extend", keys.ofHolder(), withoutLast
 	if keys.Shared {
 		fallback = nil
-	} else if !cfg.isQuorum() { // see lua/lib/heir.lua
-		needed = withoutHolders(keys.All())
 	}
 	args := []any{a.Token.arg, milliseconds(a.TTL), cfg.retention(a.TTL), "set"}
 	switch {

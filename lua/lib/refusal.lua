@@ -25,10 +25,9 @@ local function describe_exclusive(value, fence)
   return redis.call('PTTL', KEYS[1]), (#token == 36 and fence or '0') .. ' ' .. marker .. metadata
 end
 
--- Returns the reply to a refused acquisition, given a description of the lock. check
--- is the caller's slot (see reply.lua) if it is queued.
-local function refusal(check, left, holder)
-  return REFUSED .. ' ' .. left .. ' ' .. now() .. ' ' .. (check or '0') .. ' ' .. holder
+-- Returns the reply to a refused acquisition, given a description of the lock.
+local function refusal(queued, left, holder)
+  return REFUSED .. ' ' .. left .. ' ' .. now() .. (queued and ' 1 ' or ' 0 ') .. holder
 end
 
 -- Reports whether an error reply says that the server is full. The second wording

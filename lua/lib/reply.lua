@@ -4,10 +4,6 @@ local NOT_HELD, DONE, REVOKED, ALREADY_KEPT = '0', '1', '2', '3'
 local DONE_SHARED, FREE = '2', '1'
 -- A refused acquisition, and the lease that it reports to a revoked token.
 local REFUSED, LEFT_REVOKED = '0', '-3'
--- The slot in which a queued waiter should check for an expiry. The first is the
--- end of the lease, and each further one is a little later. The last is hours
--- away, so the waiter's regular check comes first.
-local CHECK_ON_TIME, CHECK_LATER, CHECK_LAST = '1', '2', '1000000'
 
 -- Returns reply with the start of the token in front, by which the caller tells it
 -- from the reply to another request. An error reply stays as it is.

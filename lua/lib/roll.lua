@@ -1,7 +1,8 @@
--- Re-registration. A free lock with a queue and no heir (heir.lua) means that a
--- grant may have gone to a frozen waiter. Any number of others may be frozen too,
--- and Redis still counts them as subscribed, so granting to each in turn would cost
--- a lease apiece. Granting to the caller would break the order.
+-- Re-registration. A free lock with a queue means that a lease or a minimum hold
+-- has ended. The last grant may have gone to a frozen waiter, and any number of
+-- others may be frozen too. Redis still counts them as subscribed, so granting to
+-- each in turn would cost a lease apiece. Granting to the caller would break the
+-- order.
 --
 -- Instead the queue is emptied, and the waiters are asked to register again at
 -- their old places. A marker keeps the name until all have, or for RESPONSE_WINDOW

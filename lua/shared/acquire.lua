@@ -53,7 +53,7 @@ local function join_or_wait()
   if reader.grant or reader.err then return reader.grant or reader.err end
   local queued = register(reader.text, reader.place, reader.stale, reader.lifetime)
   local left, description = describe(found)
-  return refusal(queued and CHECK_ON_TIME, reader.retry or left, description)
+  return refusal(queued, reader.retry or left, description)
 end
 
 if is_shared then

@@ -124,17 +124,15 @@ var (
 	entry = cost{3, 90}
 	// few is the most that an event may cost which serves at most one waiter.
 	few = cost{15, 350}
-	// expiry is the most that the end of a lease or of a minimum hold may cost.
-	expiry = cost{20, 500}
 )
 
-// deathLimit returns the most that a holder's death may cost within a second or
-// so. On one server, some waiter checks every 15 ms on average, and none twice.
-func (c *crowd) deathLimit() cost {
+// expiry returns the most that the end of a lease or of a minimum hold may cost.
+// On one server, each waiter registers again, and then learns the new lease.
+func (c *crowd) expiry() cost {
 	if c.quorum {
-		return expiry
+		return cost{20, 500}
 	}
-	return few.plus(min(c.size, 110), check)
+	return few.plus(2*c.size, check)
 }
 
 // measure fails the test if f and all that it causes cost more than limit.
@@ -185,7 +183,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 			cancel()
 		})
 		c.measure("a renewal", few, func() { require.NoError(c, holder.Extend(c.Context(), time.Minute)) })
-		c.measure("a handoff after a minimum hold", expiry, func() {
+		c.measure("a handoff after a minimum hold", c.expiry(), func() {
 			c.release(holder)
 			time.Sleep(hold + 10*time.Millisecond)
 			holder = c.served(1)[0]
@@ -205,7 +203,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 
 		require.NoError(c, holder.Extend(c.Context(), time.Until(death)))
 		c.measure("a poll interval", cost{}.plus(c.size, check), func() { time.Sleep(time.Until(death) - time.Millisecond) })
-		c.measure("the holder's death", c.deathLimit(), func() {
+		c.measure("the holder's death", c.expiry(), func() {
 			time.Sleep(100 * time.Millisecond)
 			c.served(1)
 			time.Sleep(time.Second)
@@ -213,23 +211,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 	})
 }
 
-// The holder took a free lock, and dies without another request.
-func TestCostOfDeathBeforeFirstRenewal(t *testing.T) {
-	inCrowds(t, func(c *crowd) {
-		c.acquire(firstLull + time.Second)
-		time.Sleep(time.Millisecond) // the crowd comes after the grant
-		c.gather()
-		c.backOff()
-		c.measure("the holder's death", c.deathLimit(), func() {
-			time.Sleep(time.Second + 10*time.Millisecond)
-			c.served(1)
-			time.Sleep(400 * time.Millisecond)
-		})
-	})
-}
-
-// Redis cannot tell this holder from a frozen waiter, and more may be frozen. So
-// one server asks them all, once. A quorum grants nothing to an absent waiter.
+// The holder was handed the lock, and may be a frozen waiter.
 func TestCostOfUnusedGrant(t *testing.T) {
 	inCrowds(t, func(c *crowd) {
 		holder, lk := c.acquire(time.Minute), c.locker()
@@ -240,11 +222,7 @@ func TestCostOfUnusedGrant(t *testing.T) {
 		c.release(holder)
 		require.NoError(c, (<-next).err)
 		c.backOff()
-		limit := cost{}.plus(2*c.size, check)
-		if c.quorum {
-			limit = expiry
-		}
-		c.measure("the holder's death", limit, func() {
+		c.measure("the holder's death", c.expiry(), func() {
 			time.Sleep(time.Second + 100*time.Millisecond)
 			c.served(1)
 		})

@@ -29,8 +29,8 @@ func (r *fakeRedis) queueLive(ttl time.Duration) <-chan acquired {
 	return w
 }
 
-// Only a few waiters watch the lease of a holder that was heard from. Those that
-// froze or died with it must not delay the others by another lease.
+// Waiters that froze or died with the holder must not delay the others by another
+// lease.
 func TestSilentWaitersBehindDeadHolder(t *testing.T) {
 	const lease = 10 * time.Second
 	for _, inbox := range []string{"frozen", "dead"} {
@@ -81,9 +81,8 @@ func TestScatteredFrozenWaitersCostOneLease(t *testing.T) {
 	})
 }
 
-// Every lookout has frozen or has left since the waiter's last check.
-func TestWaiterBetweenAbsentLookoutsNoticesExpiry(t *testing.T) {
-	const lease, others, slot = 11 * time.Second, 40, 15 * time.Millisecond
+func TestWaiterBetweenSilentOnesNoticesExpiry(t *testing.T) {
+	const lease, others = 11 * time.Second, 40
 	for _, inbox := range []string{"frozen", "dead"} {
 		t.Run(inbox, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
@@ -95,14 +94,13 @@ func TestWaiterBetweenAbsentLookoutsNoticesExpiry(t *testing.T) {
 				r.queueSilent(others/2, inbox)
 				got := <-w
 				require.NoError(t, got.err)
-				require.WithinRange(t, got.at, end, end.Add((others+1)*slot+125*time.Millisecond))
+				require.WithinRange(t, got.at, end, end.Add(125*time.Millisecond))
 			})
 		})
 	}
 }
 
-// A caller that finds the lock free ahead of the heir asks only a few waiters.
-func TestTryAcquireAfterExpiryServesTheHeir(t *testing.T) {
+func TestTryAcquireAfterExpiryServesTheFirstWaiter(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour)
 		time.Sleep(time.Millisecond)
@@ -111,7 +109,7 @@ func TestTryAcquireAfterExpiryServesTheHeir(t *testing.T) {
 			waiters = append(waiters, r.queueLive(time.Minute))
 		}
 		time.Sleep(time.Minute)
-		before, found := r.Requests(opAcquire), time.Now()
+		found := time.Now()
 		r.Del("lock:a")
 		_, err := r.locker().TryAcquire(t.Context(), "a", time.Minute)
 		require.ErrorIs(t, err, redislock.ErrNotAcquired)
@@ -119,40 +117,30 @@ func TestTryAcquireAfterExpiryServesTheHeir(t *testing.T) {
 		require.NoError(t, got.err)
 		require.Equal(t, found, got.at)
 		require.Equal(t, time.Minute, r.TTL("lock:a"))
-		time.Sleep(10 * time.Millisecond)
-		require.Less(t, r.Requests(opAcquire)-before, len(waiters))
 	})
 }
 
-// The request has taken the key before it finds that the heir cannot have a fence.
-func TestFailedGrantToHeirLeavesNoLock(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.subscribeFrozenInbox()
-		_, err := r.ZAdd("{lock:a}:queue", -2, "heir 2000 5 1 frozen")
-		require.NoError(t, err)
-		_, err = r.SAdd("{lock:a}:fence", "x")
-		require.NoError(t, err)
-		_, err = r.locker().TryAcquire(t.Context(), "a", time.Minute)
-		require.ErrorContains(t, err, "WRONGTYPE")
-		require.False(t, r.Exists("lock:a"))
-	})
-}
-
-// A renewal marks the first ticket, which must not pin it to the front.
-func TestReturningWaiterPassesTheHeir(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		const queue = "{lock:a}:queue"
-		holder := r.acquire("a", time.Hour)
-		first, second := r.queueLive(time.Second), r.queueLive(time.Second)
-		tickets, err := r.ZMembers(queue)
-		require.NoError(t, err)
-		_, err = r.ZRem(queue, tickets[0]) // as if it had missed a re-registration
-		require.NoError(t, err)
-		require.NoError(t, holder.Extend(t.Context(), time.Hour))
-		time.Sleep(time.Second)
-		require.NoError(t, holder.Release(t.Context()))
-		require.NoError(t, (<-first).err)
-		require.Empty(t, second)
-		require.NoError(t, (<-second).err)
-	})
+// Releases 45d36f9 and e6c2439 mark the first ticket's score.
+func TestMarkedTicketKeepsItsRank(t *testing.T) {
+	for name, mark := range map[string]func(score float64) float64{
+		"minimum hold": func(float64) float64 { return -2 },
+		"renewal":      func(score float64) float64 { return score - 0.5 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				const queue = "{lock:a}:queue"
+				r.acquire("a", time.Second)
+				first, second := r.queueLive(time.Minute), r.queueLive(time.Minute)
+				tickets, err := r.ZMembers(queue)
+				require.NoError(t, err)
+				score, err := r.ZScore(queue, tickets[0])
+				require.NoError(t, err)
+				_, err = r.ZAdd(queue, mark(score), tickets[0])
+				require.NoError(t, err)
+				time.Sleep(time.Second)
+				require.NoError(t, servedNow(t, first).Release(t.Context()))
+				require.NoError(t, servedNow(t, second).Release(t.Context()))
+			})
+		})
+	}
 }

@@ -227,7 +227,8 @@ func TestFailedResumeWithNewTokenLeavesNoUnknownHolder(t *testing.T) {
 			fault memnet.Kind
 			left  string
 		}{{memnet.CutRequest, token}, {memnet.CutReply, ""}} {
-			r.Net.Fail("swap", c.fault, 3)
+			r.Net.ClearFaults()
+			r.Net.Fail("swap", c.fault, 100)
 			_, err := r.locker().Resume(t.Context(), "a", token, time.Hour, redislock.WithNewToken())
 			require.Error(t, err)
 			fakeredis.RequireNoGoroutines(t)

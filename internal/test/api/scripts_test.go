@@ -346,7 +346,7 @@ func TestKeepScript(t *testing.T) {
 			require.Equal(t, time.Hour, r.TTL(lock))
 		})
 	}
-	inBubbleEach("notifies both ends of the queue", func(t *testing.T, r *fakeRedis, run func([]any) string) {
+	inBubbleEach("notifies the waiters", func(t *testing.T, r *fakeRedis, run func([]any) string) {
 		sub := r.Admin.PSubscribe(t.Context(), "lock:inbox:*")
 		defer sub.Close()
 		_, err := sub.Receive(t.Context())
@@ -360,7 +360,7 @@ func TestKeepScript(t *testing.T) {
 			defer close(end)
 			run(args("", "", 0, 0, time.Minute))
 		}()
-		for _, i := range []int{0, 1, 2, 3, 4, 5, 6, 7, 12, 13, 14, 15, 16, 17, 18, 19} {
+		for i := range 20 {
 			message, err := sub.ReceiveMessage(t.Context())
 			require.NoError(t, err)
 			retryIn := 60000

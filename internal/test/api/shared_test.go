@@ -223,7 +223,7 @@ func TestSharedLockSurvivesLostReplies(t *testing.T) {
 		r.Net.Fail("acquire", memnet.CutReply, 1)
 		r.Net.Fail("release", memnet.CutReply, 1)
 		require.NoError(t, r.acquire("a", time.Hour, redislock.WithLimit(1)).Release(t.Context()))
-		r.Net.Fail("acquire", memnet.CutReply, 3)
+		r.Net.Fail("acquire", memnet.CutReply, 100)
 		_, err := r.locker().TryAcquire(t.Context(), "a", time.Hour, asReader)
 		require.Error(t, err)
 		fakeredis.RequireNoGoroutines(t)

@@ -22,8 +22,11 @@ const (
 
 	firstRelease  version = "6e5f13f" // format 1
 	secondRelease version = "2080a2c" // format 2: another ticket
-	lastRelease   version = "45d36f9" // format 3: shared holders, turns and ticks
+	thirdRelease  version = "45d36f9" // format 3: shared holders, turns and ticks
+	lastRelease   version = "e6c2439" // also marks the first ticket's score
 )
+
+var format3Releases = []version{thirdRelease, lastRelease}
 
 const repoRoot = "../../.."
 

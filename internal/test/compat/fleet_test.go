@@ -27,7 +27,13 @@ func inBothDirections(t *testing.T, old version, test exchange) {
 // beside the working tree.
 func withEachRelease(t *testing.T, test exchange) {
 	inBothDirections(t, secondRelease, test)
-	inBothDirections(t, lastRelease, test)
+	withFormat3Releases(t, test)
+}
+
+func withFormat3Releases(t *testing.T, test exchange) {
+	for _, old := range format3Releases {
+		inBothDirections(t, old, test)
+	}
 }
 
 func onEachDeployment(t *testing.T, test func(t *testing.T, servers []*redisserver.Server)) {
@@ -83,33 +89,6 @@ func TestFleetServesWaitersInOrder(t *testing.T) {
 	})
 }
 
-// A renewal takes half a microsecond off the first ticket's score; see
-// lua/lib/heir.lua. Earlier releases write only whole scores.
-func TestFleetServesTicketMarkedByRenewal(t *testing.T) {
-	for _, old := range []version{secondRelease, lastRelease} {
-		t.Run(string(old), func(t *testing.T) {
-			server := redisserver.Start(t)
-			holder := startWorker(t, current, server)
-			first, second := startWorker(t, old, server), startWorker(t, old, server)
-			fence := holder.acquire("")
-			firstGranted := first.enqueue("Acquire", "first")
-
-			require.NoError(t, holder.call("Extend", fence, nil))
-			const fraction = `return tostring(redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')[2] % 1)`
-			require.Equal(t, "0.5", server.Do(t, "EVAL", fraction, 1, "{lock:"+lockName+"}:queue"))
-
-			secondGranted := second.enqueue("Acquire", "second")
-			require.Equal(t, []string{"first", "second"}, second.inspect().Queue)
-			require.NoError(t, second.call("Break", nil, nil))
-			require.Equal(t, "first", second.inspect().Metadata)
-			next := firstGranted()
-			require.Greater(t, next, fence)
-			first.release(next)
-			require.Greater(t, secondGranted(), next)
-		})
-	}
-}
-
 func TestFleetHandsOffByPush(t *testing.T) {
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
@@ -160,13 +139,13 @@ func TestFleetUnderContention(t *testing.T) {
 	})
 }
 
-// contend runs critical sections in processes of three versions, checking
+// contend runs critical sections in processes of four versions, checking
 // exclusion and fencing tokens. All of them keep competing until each has had
 // its share, so that starving one version fails the test.
 func contend(t *testing.T, servers []*redisserver.Server) {
 	const share = 20
 	var workers []*worker
-	versions := []version{secondRelease, current, lastRelease, current}
+	versions := []version{secondRelease, current, thirdRelease, current, lastRelease, current}
 	for _, v := range versions {
 		workers = append(workers, startWorker(t, v, servers...))
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// inFormat3 runs test with the last release, in both directions and on each
+// inFormat3 runs test with each release of that format, in both directions and on each
 // deployment.
 func inFormat3(t *testing.T, test func(t *testing.T, start func(version) *worker, from, to version)) {
-	inBothDirections(t, lastRelease, func(t *testing.T, from, to version) {
+	withFormat3Releases(t, func(t *testing.T, from, to version) {
 		onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 			test(t, func(v version) *worker { return startWorker(t, v, servers...) }, from, to)
 		})
@@ -47,7 +47,7 @@ func TestFleetSharesReadLocks(t *testing.T) {
 }
 
 func TestFleetSharesPermits(t *testing.T) {
-	inBothDirections(t, lastRelease, func(t *testing.T, from, to version) {
+	withFormat3Releases(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		a, b := startWorker(t, from, server), startWorker(t, to, server)
 		c, d := startWorker(t, to, server), startWorker(t, from, server)
@@ -70,16 +70,16 @@ func TestFleetSharesPermits(t *testing.T) {
 	})
 }
 
-// Readers and writers of both versions compete until each has had its share,
+// Readers and writers of all versions compete until each has had its share,
 // which needs the versions to respect each other's turns. The exact order is not
 // checked, since a quorum passes over a waiter that a busy machine delays.
 func TestFleetTakesTurns(t *testing.T) {
-	const share, readers = 15, 2
+	const share, readers = 15, 3
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 		var places, satisfied atomic.Int64 // a writer takes all places
 		var callers []func()
 		deadline := time.Now().Add(4 * timeout)
-		for _, v := range []version{lastRelease, current} {
+		for _, v := range []version{thirdRelease, lastRelease, current} {
 			for method, weight := range map[string]int64{"Acquire": readers, "AcquireShared": 1} {
 				w := startWorker(t, v, servers...)
 				callers = append(callers, func() {
