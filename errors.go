@@ -83,7 +83,7 @@ type Error struct {
 	Key string // prefix + name
 
 	// Holder describes the holder if Err matches [ErrNotAcquired], without its
-	// token or the queue. It is zero if the holder is unknown. It comes from
+	// token, HeldBy or the queue. It is zero if the holder is unknown. It comes from
 	// the last reply that the Locker received, so the lease may have been
 	// renewed since. On a quorum, a majority must report the same metadata, and
 	// Fence and Since are zero.

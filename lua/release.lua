@@ -34,7 +34,7 @@ end
 -- include: successor
 
 if failed(current) then return refused('GET', current) end
-withdraw(ticket)
+local withdrawal_err = withdraw(ticket)
 local own = successor ~= '' and parse_ticket(successor) or nil
 
 -- Returns the reply, given the waiter that got the lock. If none did, it deletes the
@@ -72,7 +72,8 @@ if state and not vacant then return answer(token, code) end
 -- include: describe
 -- include: pass
 
-if not state then return answer(token, not_found(current)) end
+-- A ticket that stays will be granted the lock, so the caller must try again.
+if not state then return answer(token, withdrawal_err or not_found(current)) end
 if not held then first = next_waiter(own) end
 local last = first and serve(first, retention, own)
 if last and last.holders and not (own and own.grant) then

@@ -56,17 +56,21 @@ local function push(ticket, grant)
   return not failed(redis.pcall('PUBLISH', ticket.channel, ticket.token .. ' ' .. (grant or '0 ' .. RETRY_NOW)))
 end
 
+local function is_queued(text)
+  local score = redis.pcall('ZSCORE', KEYS[3], text)
+  return score and not failed(score)
+end
+
 -- Queues a ticket at place, unless it is queued already, and reports success.
 local function enqueue(text, place, lifetime)
-  if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) then
-    -- A full server refuses ZADD even for a ticket that it has.
-    local score = redis.pcall('ZSCORE', KEYS[3], text)
-    if not score or failed(score) then return false end
-  end
+  -- A full server refuses ZADD even for a ticket that it has.
+  if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) and not is_queued(text) then return false end
   redis.pcall('PEXPIRE', KEYS[3], lifetime)
   return true
 end
 
+-- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function withdraw(text)
-  if KEYS[3] and text and text ~= '' then redis.pcall('ZREM', KEYS[3], text) end
+  local removed = KEYS[3] and text and text ~= '' and redis.pcall('ZREM', KEYS[3], text)
+  if failed(removed) and is_queued(text) then return refused('ZREM', removed) end
 end

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -203,6 +204,28 @@ func TestEndlessHangUpsAreAnOutage(t *testing.T) {
 			require.ErrorContains(t, waitingCalls["WithLock"](t.Context(), r.lockerOn(client), redislock.WithWait(wait)), "EOF")
 		}
 		require.Less(t, time.Since(began), time.Second)
+		time.Sleep(time.Minute)
+	})
+}
+
+// A cluster that is down may still serve reads, and refuse a script's writes.
+func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
+		ctx, cancel := context.WithCancel(t.Context())
+		waiter := lineUp(ctx, lk)
+		r.OnCommand(func(cmd string, _ ...string) string {
+			if slices.Contains([]string{"SET", "DEL", "PEXPIRE", "ZADD", "ZREM", "ZPOPMIN"}, cmd) {
+				return unfamiliarReply
+			}
+			return ""
+		})
+		cancel()
+		require.Error(t, (<-waiter).err)
+		time.AfterFunc(3*time.Second, func() { r.OnCommand(nil) })
+		require.NoError(t, lk.Drain(t.Context()))
+		require.Zero(t, r.QueueLen("a"))
+		require.NoError(t, holder.Release(t.Context()))
 		time.Sleep(time.Minute)
 	})
 }
