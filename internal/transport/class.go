@@ -108,6 +108,7 @@ func Classify(err error) Class {
 }
 
 func classOfCause(err error) Class {
+	err = nameUnknownMaster(err)
 	var f Failure
 	var reply redis.Error
 	switch {

@@ -176,6 +176,7 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 		releaseEach(t, holder)
 		releaseEach(t, wait())
+		require.Empty(t, d.log.matching("refuses the subscription"))
 	})
 }
 
