@@ -15,11 +15,11 @@ import (
 type Class uint8
 
 const (
-	// MayHaveRun: the request may have run, or may still.
-	MayHaveRun Class = 1 << iota
-	// MayRunLater: the request may run at any later time, because the server
+	// Executed: the request may have run, or may still.
+	Executed Class = 1 << iota
+	// Late: the request may run at any later time, because the server
 	// was not seen to close its connection.
-	MayRunLater
+	Late
 	// Transient: a prompt retry may succeed.
 	Transient
 	// Outage: Redis is known not to serve for now.
@@ -47,7 +47,7 @@ const (
 	// The server did not get the request, or cannot serve yet.
 	unavailable = Transient | Outage
 	// The request may have arrived, but its reply did not.
-	replyLost = unavailable | MayHaveRun
+	replyLost = unavailable | Executed
 	// The connection broke, or a hook failed.
 	dropped = replyLost | Collateral
 	// The server rejected the connection rather than the command. A first
@@ -57,7 +57,7 @@ const (
 	// The server understood the request and did nothing.
 	refused Class = 0
 	// The reply proves nothing, since it may come from a proxy.
-	unfamiliar = Unfamiliar | MayHaveRun
+	unfamiliar = Unfamiliar | Executed
 )
 
 // replies classifies error replies by their state; see HasState. The codes are
@@ -88,7 +88,7 @@ var replies = []struct {
 		"ACL failure", "The user executing the script", // NOPERM inside a script
 	}},
 	{refused, []string{"NOSCRIPT", "MOVED", "ASK", "wrong number of arguments"}},
-	{dropped | MayRunLater, proxyFailures},
+	{dropped | Late, proxyFailures},
 }
 
 // Classify returns what is known about a request that ended with err.
@@ -100,8 +100,8 @@ func Classify(err error) Class {
 	if IsContextError(err) || IsTimeout(err) {
 		// One caller's context or TTL can cause these.
 		class &^= common | Collateral
-		if class.Has(MayHaveRun) {
-			class |= MayRunLater
+		if class.Has(Executed) {
+			class |= Late
 		}
 	}
 	return class
@@ -149,13 +149,13 @@ func classOfFailure(f Failure) (class Class) {
 		return f.known()
 	case multiError:
 		for _, part := range f.Parts() {
-			class |= Classify(part) & (MayRunLater | Permanent)
+			class |= Classify(part) & (Late | Permanent)
 		}
 	}
 	if f.MaybeExecuted() {
-		class |= MayHaveRun
+		class |= Executed
 	} else {
-		class &^= MayRunLater
+		class &^= Late
 	}
 	if f.Transient() { // only a minority can be set up wrongly
 		class = class&^Permanent | Transient
@@ -166,11 +166,11 @@ func classOfFailure(f Failure) (class Class) {
 	return class
 }
 
-// MaybeExecuted reports whether err is of the class [MayHaveRun].
-func MaybeExecuted(err error) bool { return Classify(err).Has(MayHaveRun) }
+// MaybeExecuted reports whether err is of the class [Executed].
+func MaybeExecuted(err error) bool { return Classify(err).Has(Executed) }
 
-// MaybeLate reports whether err is of the class [MayRunLater].
-func MaybeLate(err error) bool { return Classify(err).Has(MayRunLater) }
+// MaybeLate reports whether err is of the class [Late].
+func MaybeLate(err error) bool { return Classify(err).Has(Late) }
 
 // MaybeCollateral reports whether err is of the class [Collateral].
 func MaybeCollateral(err error) bool { return Classify(err).Has(Collateral) }
