@@ -133,7 +133,7 @@ func (d *Deployment) scratchKeys(id string) (protocol.Keys, error) {
 func (p *primary) do(ctx context.Context, on transport.Processor, args ...any) (any, error) {
 	return transport.Read(ctx, p.Conn, replyTimeout, func(ctx context.Context) (any, error) {
 		cmd := transport.NewNoRetryCmd(ctx, slices.Clone(args)...) // hooks may change them
-		err := on.Process(ctx, cmd)
+		err := transport.ClosedIn(on, on.Process(ctx, cmd))
 		return cmd.Val(), err
 	})
 }

@@ -51,8 +51,12 @@ type closedError struct {
 
 func (e *closedError) Unwrap() error { return e.error }
 
-// closedIn records in err, a hang-up, how many idle connections client has.
-func closedIn(client any, err error) error {
+// ClosedIn records in err how many idle connections client has, if err is a
+// hang-up. It returns any other error unchanged.
+func ClosedIn(client any, err error) error {
+	if !isHangUp(err) {
+		return err
+	}
 	idle := 1 // in all, as many attempts as go-redis makes by default
 	if c, ok := client.(interface{ PoolStats() *redis.PoolStats }); ok {
 		stats := c.PoolStats()
@@ -63,7 +67,7 @@ func closedIn(client any, err error) error {
 	return &closedError{err, idle}
 }
 
-// idleAfter returns the greatest count that closedIn has recorded in err, or 0.
+// idleAfter returns the greatest count that ClosedIn has recorded in err, or 0.
 func idleAfter(err error) (idle int) {
 	var multi multiError
 	var closed *closedError

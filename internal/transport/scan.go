@@ -77,7 +77,7 @@ type scanPage struct {
 func scan(ctx context.Context, on Processor, cursor, pattern string) (s scanPage, err error) {
 	cmd := NewNoRetryCmd(ctx, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
 	if err := on.Process(ctx, cmd); err != nil {
-		return s, err
+		return s, ClosedIn(on, err)
 	}
 	reply, err := cmd.Slice()
 	if err != nil || len(reply) != 2 {

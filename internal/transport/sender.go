@@ -109,15 +109,14 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 func (s *sender) explain(c *Call, err error) error {
 	switch {
 	case err == nil:
-	case s.cluster == nil && isHangUp(err):
-		return closedIn(s.client, err)
-	case isHangUp(err):
-		_, primary := s.cluster.NodeFor(c.Request.Key())
-		return closedIn(primary, err)
-	case s.cluster != nil && isRedirect(err):
+		return nil
+	case s.cluster == nil:
+		return ClosedIn(s.client, err)
+	case isRedirect(err):
 		return redirected(err)
 	}
-	return err
+	_, primary := s.cluster.NodeFor(c.Request.Key())
+	return ClosedIn(primary, err)
 }
 
 func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {

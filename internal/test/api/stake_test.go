@@ -186,6 +186,10 @@ func TestClosedPooledConnectionsAreNoOutage(t *testing.T) {
 			_, err = lk.Inspect(t.Context(), "a")
 			require.NoError(t, err)
 			forget()
+			for _, err := range lk.List(t.Context(), "") {
+				require.NoError(t, err)
+			}
+			forget()
 			require.NoError(t, lock.Release(t.Context()))
 			time.Sleep(time.Minute)
 		}
