@@ -220,6 +220,12 @@ func (a *acquisition) logLongWait() {
 	args := []any{"key", a.Keys.Lock, "waited", waitq.LongWait}
 	if h := a.findHolder(); h != nil {
 		args = append(args, "holder", h.describe())
+		if metadata := h.info().Metadata; metadata != "" {
+			args = append(args, "held_by", metadata[:min(len(metadata), maxText)])
+		}
+		if h.Age > 0 {
+			args = append(args, "held_for", (h.Age + time.Since(h.At)).Round(time.Second))
+		}
 	}
 	a.lk.log.Info("redislock: waiting for a lock for a long time", args...)
 }

@@ -54,6 +54,7 @@ type AcquireReply struct {
 	Revoked     bool          // the token's lock was revoked and must be released
 	HolderKnown bool          // Fence and Value describe the holder
 	Value       string        // the lock's value without the token
+	Age         time.Duration // of the holder's grant, or 0 if that is unknown
 
 	// These describe a ticket in a quorum's queue.
 	Place   int64         // on one Redis, the place is Server
@@ -92,7 +93,11 @@ func parseRefusal(reply string) (AcquireReply, error) {
 	if n[0] == leftRevoked {
 		return AcquireReply{Server: n[1], Revoked: true}, nil
 	}
-	return AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] > 0, HolderKnown: true, Fence: n[3], Value: value}, nil
+	r := AcquireReply{Left: duration(n[0]), Server: n[1], Queued: n[2] > 0, HolderKnown: true, Fence: n[3], Value: value}
+	if r.Fence > 0 && r.Server > r.Fence { // a fence is the time of its grant
+		r.Age = duration((r.Server - r.Fence) / 1000)
+	}
+	return r, nil
 }
 
 // LeftBy reports whether an answered call left a lock or ticket in Redis, for its

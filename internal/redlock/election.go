@@ -98,7 +98,7 @@ func (e *election) refusal() protocol.AcquireReply {
 			return other.Value == v.Value || isShared(v.Value) && isShared(other.Value)
 		}
 		if v.Value != "" && e.refused(alike) >= majority {
-			r.HolderKnown, r.Value = true, v.Value
+			r.HolderKnown, r.Value, r.Age = true, v.Value, max(r.Age, v.Age)
 		}
 	}
 	return r

@@ -27,6 +27,7 @@ type Holder struct {
 	At        time.Time     // time of the report; zero if there is none
 	Remaining time.Duration // of the lease; negative if it never expires
 	Fence     int64         // 0 if unknown
+	Age       time.Duration // of its grant at the time of the report; 0 if unknown
 	Value     string        // opaque to this package
 }
 
@@ -88,7 +89,7 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 	w.unbatched, w.pool = false, transport.StalePool{}
 	q.roundTrip = now.Sub(r.Sent)
 	if r.HolderKnown {
-		q.recordHolder(Holder{now, r.Left, r.Fence, r.Value})
+		q.recordHolder(Holder{At: now, Remaining: r.Left, Fence: r.Fence, Age: r.Age, Value: r.Value})
 	} else {
 		q.other = Holder{}
 	}

@@ -54,7 +54,7 @@ func (q *Queue) endHandoff(w *Waiter, r protocol.ReleaseReply, err error, now ti
 		w.give(Grant{Fence: r.Fence, Server: r.Server, Anchor: r.Sent, Source: FromHandoff, Holders: r.Holders})
 		return
 	}
-	q.other = Holder{now, r.Left, r.Fence, r.Value}
+	q.other = Holder{At: now, Remaining: r.Left, Fence: r.Fence, Value: r.Value}
 	if r.Next == protocol.NextQueued {
 		q.enqueued(w, registration{sent: r.Sent, server: r.Server}, r.Server, r.Left, now)
 	} else {

@@ -197,3 +197,20 @@ func TestReleaseFlushesTheLogOfAHookPanic(t *testing.T) {
 		require.Equal(t, 1, r.Log.Count())
 	})
 }
+
+// A hung holder keeps renewing, so its lease says nothing about it.
+func TestLongWaitLogsWhoHoldsAndForHowLong(t *testing.T) {
+	onEachBackend(t, "hung", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		lock, err := newLocker().TryAcquire(t.Context(), "a", 30*time.Second, redislock.WithWatchdog(), redislock.WithMetadata("host-1"))
+		require.NoError(t, err)
+		time.Sleep(time.Hour)
+		nodes[0].Log.Level = slog.LevelInfo
+		_, err = newLocker().Acquire(t.Context(), "a", time.Minute, redislock.WithWait(11*time.Second))
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		logged := nodes[0].Logged("for a long time")
+		require.Len(t, logged, 1)
+		require.Contains(t, logged[0], "held_by=host-1")
+		require.Contains(t, logged[0], "held_for=1h0m10s")
+		require.NoError(t, lock.Release(t.Context()))
+	})
+}
