@@ -28,7 +28,7 @@ func luaFiles(t *testing.T) map[string]string {
 		}
 		text, err := sources.ReadFile(file)
 		require.False(t, strings.HasPrefix(string(text), "#!"), "%s: a shebang breaks Redis 6", file)
-		out[file] = transport.NewScript(string(text)).Source
+		out[file] = transport.NewScript(string(text)).Source()
 		return err
 	}))
 	require.NotEmpty(t, out)
@@ -45,13 +45,14 @@ func scriptNames(t *testing.T) (names []string) {
 func TestScriptIncludesAreResolvedOnce(t *testing.T) {
 	function := regexp.MustCompile(`(?m)^local function (\w+)`)
 	for _, name := range scriptNames(t) {
-		text := scripts[name].Source
+		text := scripts[name].Source()
 		for _, def := range function.FindAllStringSubmatch(text, -1) {
 			require.Equal(t, 1, strings.Count(text, "function "+def[1]+"("), "%s: %s is included twice", name, def[1])
 		}
 		require.NotContains(t, text, "include", name)
 	}
-	require.Panics(t, func() { protocol.Load(fstest.MapFS{"lua/a.lua": {Data: []byte("-- include: nothing")}}) })
+	broken := protocol.Load(fstest.MapFS{"lua/a.lua": {Data: []byte("-- include: nothing")}})
+	require.Panics(t, func() { broken["a"].Source() }, "at its first use")
 }
 
 // The code before an include must be complete, or the include is inside a block.
@@ -76,7 +77,7 @@ func TestScriptLinesLeadBackToTheirFiles(t *testing.T) {
 	for _, name := range scriptNames(t) {
 		lines, err := protocol.Expand(sources, name)
 		require.NoError(t, err)
-		sent := slices.Collect(strings.Lines(scripts[name].Source))
+		sent := slices.Collect(strings.Lines(scripts[name].Source()))
 		require.Len(t, lines, len(sent), name)
 		for i, line := range lines {
 			text, err := sources.ReadFile(line.File)
@@ -115,7 +116,7 @@ func TestScriptsPassLuacheck(t *testing.T) {
 	}
 	for _, name := range scriptNames(t) {
 		cmd := exec.Command(check, "--config", ".luacheckrc", "--filename", name+".lua", "-")
-		cmd.Stdin = strings.NewReader(scripts[name].Source)
+		cmd.Stdin = strings.NewReader(scripts[name].Source())
 		output, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", output)
 	}
@@ -174,6 +175,6 @@ func TestScriptsAreSentWithoutComments(t *testing.T) {
 		require.NotContains(t, text, "--", "%s: a comment must be on its own line", file)
 	}
 	for op, s := range scripts {
-		require.Len(t, s.Digest, 40, op)
+		require.Len(t, s.Digest(), 40, op)
 	}
 }

@@ -105,7 +105,7 @@ func (c *check) checkCommands(ctx context.Context) (hasKeys bool, err error) {
 	} else if err == nil {
 		// Cached scripts would hide the lack of EVAL until the server restarts.
 		keys := c.keys.All()
-		err = c.try(ctx, p, c.Client, "eval", append([]any{c.d.Config.Scripts["check"].Source, len(keys)}, keys...)...)
+		err = c.try(ctx, p, c.Client, "eval", append([]any{c.d.Config.Scripts["check"].Source(), len(keys)}, keys...)...)
 	}
 	if err == nil {
 		p.refused["subscribe"] = subscribeErr
@@ -143,7 +143,7 @@ func (c *check) checkCommands(ctx context.Context) (hasKeys bool, err error) {
 // them undeclared. Redis checks a command before its keys, so a command that
 // fails only for its key is allowed.
 func (c *check) probeWithoutKeys(ctx context.Context, channel string) (probe, error) {
-	source := "local KEYS = {ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]}\n" + c.d.Config.Scripts["check"].Source
+	source := "local KEYS = {ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]}\n" + c.d.Config.Scripts["check"].Source()
 	reply, err := c.do(ctx, c.direct, append([]any{"eval", source, 0, channel}, c.keys.All()...)...)
 	if err != nil {
 		return probe{}, err

@@ -32,11 +32,11 @@ func TestCheckCoversEveryCommandOfTheScripts(t *testing.T) {
 	used := make(map[string]bool)
 	for name, script := range scripts {
 		if name != "check" {
-			maps.Copy(used, commandsOf(t, script.Source))
+			maps.Copy(used, commandsOf(t, script.Source()))
 		}
 	}
 	require.Contains(t, used, "pubsub|numsub")
-	assert.Equal(t, used, commandsOf(t, scripts["check"].Source), "update lua/check.lua")
+	assert.Equal(t, used, commandsOf(t, scripts["check"].Source()), "update lua/check.lua")
 
 	explained := requiredCommands + " " + pushCommands
 	for _, f := range features {

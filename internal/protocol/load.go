@@ -12,27 +12,31 @@ import (
 // Scripts holds the scripts by their path in lua/, without the extension.
 type Scripts map[string]*transport.Script
 
-// Load reads the scripts in lua/, lua/shared and lua/quorum from fsys. It panics
-// where [Expand] fails, since the files are part of the program.
+// Load lists the scripts in lua/, lua/shared and lua/quorum of fsys. Each is
+// expanded at its first use, since most programs need only a few. That panics
+// where [Expand] fails, because the files are part of the program.
 func Load(fsys fs.FS) Scripts {
 	all := make(Scripts)
 	for _, dir := range []string{"lua", "lua/shared", "lua/quorum"} {
 		files, _ := fs.Glob(fsys, dir+"/*.lua") // the pattern is valid
 		for _, file := range files {
 			name := strings.TrimSuffix(strings.TrimPrefix(file, "lua/"), ".lua")
-			lines, err := Expand(fsys, name)
-			if err != nil {
-				panic(err)
-			}
-			var source strings.Builder
-			for _, line := range lines {
-				source.WriteString(line.Text)
-			}
-			all[name] = transport.NewScript(source.String())
-			all[name].Name = path.Base(name)
+			all[name] = transport.LazyScript(path.Base(name), func() string { return mustExpand(fsys, name) })
 		}
 	}
 	return all
+}
+
+func mustExpand(fsys fs.FS, name string) string {
+	lines, err := Expand(fsys, name)
+	if err != nil {
+		panic(err)
+	}
+	var source strings.Builder
+	for _, line := range lines {
+		source.WriteString(line.Text)
+	}
+	return source.String()
 }
 
 // A Line is one line of a script, and where it was written.

@@ -68,9 +68,9 @@ func (r *Request) weight() int {
 
 // encode fills args, of length numArgs, with an EVALSHA or EVAL command.
 func (r *Request) encode(args []any, withSource bool) {
-	args[0], args[1], args[2] = "evalsha", r.Script.digestArg, len(r.keys)
+	args[0], args[1], args[2] = "evalsha", r.Script.text().digest, len(r.keys)
 	if withSource {
-		args[0], args[1] = "eval", r.Script.Source
+		args[0], args[1] = "eval", r.Script.Source()
 	}
 	copy(args[firstKey:], r.keys)
 	copy(args[firstKey+len(r.keys):], r.args)

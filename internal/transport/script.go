@@ -7,24 +7,40 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 )
 
-// A Script is a Lua script and its digest.
+// A Script is a Lua script and its digest. It is safe for concurrent use.
 type Script struct {
-	Name      string // identifies the script to the caller; never sent
-	Source    string
-	Digest    string // SHA-1 of Source, in hex
-	digestArg any    // Digest, boxed once
+	Name string // identifies the script to the caller; never sent
+
+	text func() scriptText
+}
+
+type scriptText struct {
+	source string
+	digest any // a string, boxed once
 }
 
 // NewScript concatenates parts into a script.
 func NewScript(parts ...string) *Script {
-	source := stripComments(strings.Join(parts, ""))
-	sum := sha1.Sum([]byte(source))
-	s := &Script{Source: source, Digest: hex.EncodeToString(sum[:])}
-	s.digestArg = s.Digest
-	return s
+	return LazyScript("", func() string { return strings.Join(parts, "") })
 }
+
+// LazyScript returns a script that calls load when it is first used.
+func LazyScript(name string, load func() string) *Script {
+	return &Script{Name: name, text: sync.OnceValue(func() scriptText {
+		source := stripComments(load())
+		sum := sha1.Sum([]byte(source))
+		return scriptText{source, hex.EncodeToString(sum[:])}
+	})}
+}
+
+// Source returns the script as it is sent.
+func (s *Script) Source() string { return s.text().source }
+
+// Digest returns the SHA-1 of the source, in hex.
+func (s *Script) Digest() string { return s.text().digest.(string) }
 
 // stripComments removes blank lines and whole-line comments to keep EVAL short.
 func stripComments(source string) string {
@@ -59,7 +75,7 @@ func (s *Script) nameCommand(err error) error {
 	if match == nil || strings.Contains(err.Error(), "(command ") {
 		return err
 	}
-	lines := strings.Split(s.Source, "\n")
+	lines := strings.Split(s.Source(), "\n")
 	n, _ := strconv.Atoi(match[1])
 	if n < 1 || n > len(lines) {
 		return err

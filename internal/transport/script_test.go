@@ -12,9 +12,9 @@ import (
 
 func TestNewScriptStripsComments(t *testing.T) {
 	s := NewScript("-- x\na\n\n", "  -- y\nb\n")
-	require.Equal(t, "a\nb\n", s.Source)
-	require.Len(t, s.Digest, 40)
-	require.Equal(t, s.Digest, NewScript("a\nb\n").Digest)
+	require.Equal(t, "a\nb\n", s.Source())
+	require.Len(t, s.Digest(), 40)
+	require.Equal(t, s.Digest(), NewScript("a\nb\n").Digest())
 }
 
 func TestHasState(t *testing.T) {
@@ -58,7 +58,7 @@ func encoded(r Request) []any {
 func TestRequestEncoding(t *testing.T) {
 	s := NewScript("return 1\n")
 	r := s.Request(time.Second, []any{"a", "b"}, "x", 2)
-	require.Equal(t, []any{"evalsha", s.Digest, 2, "a", "b", "x", 2}, encoded(r))
+	require.Equal(t, []any{"evalsha", s.Digest(), 2, "a", "b", "x", 2}, encoded(r))
 	require.Equal(t, "a", r.Key())
 	require.Equal(t, []any{"a", "b"}, r.keys)
 	require.Equal(t, []any{"x", 2}, r.args)

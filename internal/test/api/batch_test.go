@@ -64,7 +64,7 @@ func TestBatchResendsOnlyUnknownScripts(t *testing.T) {
 		r.WarmUpWithLatency()
 		r.saturate(lk)
 		require.NoError(t, r.Admin.ScriptFlush(t.Context()).Err())
-		require.NoError(t, r.Admin.ScriptLoad(t.Context(), fakeredis.Scripts["acquire"].Source).Err())
+		require.NoError(t, r.Admin.ScriptLoad(t.Context(), fakeredis.Scripts["acquire"].Source()).Err())
 		h := r.RecordTrips()
 		fakeredis.Concurrently(6, func(i int) {
 			start := time.Now()
@@ -77,7 +77,7 @@ func TestBatchResendsOnlyUnknownScripts(t *testing.T) {
 			assert.LessOrEqual(t, time.Since(start), 2*fakeredis.RTT, "should wait only for its own batch and the previous one")
 		})
 		require.Equal(t, []int{6, 3}, h.Sizes())
-		require.Equal(t, map[string]int{fakeredis.Scripts["extend"].Source: 3}, h.Sources)
+		require.Equal(t, map[string]int{fakeredis.Scripts["extend"].Source(): 3}, h.Sources)
 	})
 }
 

@@ -82,7 +82,7 @@ func TestScriptsDoNotMistakeMarkerForToken(t *testing.T) {
 					r.setMarker(value, m.left)
 					require.NoError(t, r.Set("{lock:a}:fence", "5"))
 					keys := []string{"lock:a", "{lock:a}:fence", "{lock:a}:queue", "leases", "holders", "waiters", "turn"}[:s.keys]
-					reply, err := r.Admin.Eval(t.Context(), s.script.Source, keys, append([]any{token}, s.args...)...).Result()
+					reply, err := r.Admin.Eval(t.Context(), s.script.Source(), keys, append([]any{token}, s.args...)...).Result()
 					require.NoError(t, err)
 					require.Regexp(t, s.want, strings.TrimPrefix(fmt.Sprint(reply), token+" "))
 					require.Equal(t, value, r.Value("lock:a"))

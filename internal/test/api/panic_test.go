@@ -220,7 +220,7 @@ func (m *mock) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipel
 
 func (m *mock) process(cmd redis.Cmder) error {
 	for op, s := range fakeredis.Scripts {
-		if reply, expected := m.replies[op]; expected && cmd.Args()[1] == s.Digest {
+		if reply, expected := m.replies[op]; expected && cmd.Args()[1] == s.Digest() {
 			v := reflect.ValueOf(cmd).Elem().FieldByName("val")
 			if !v.IsValid() {
 				panic("cmd did not find key 'val'")

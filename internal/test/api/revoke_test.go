@@ -477,7 +477,7 @@ func TestLateGrantAfterRevocation(t *testing.T) {
 		time.Sleep(time.Second)
 		r.Net.Stall() // the push does not arrive
 		value := r.Value("lock:a")
-		_, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["release"].Source, []string{"lock:a", "{lock:a}:fence", "{lock:a}:queue"}, holder.Token(), 3600000).Result()
+		_, err := r.Admin.Eval(t.Context(), fakeredis.Scripts["release"].Source(), []string{"lock:a", "{lock:a}:fence", "{lock:a}:queue"}, holder.Token(), 3600000).Result()
 		require.NoError(t, err)
 		require.NotEqual(t, value, r.Value("lock:a"))
 		_, err = r.lockerOn(r.Admin).Revoke(t.Context(), "a")

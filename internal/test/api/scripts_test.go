@@ -421,7 +421,7 @@ func TestReleaseThatFindsNothingDescribesTheName(t *testing.T) {
 // runScript runs a script, and returns the reply without the start of the token.
 func runScript(t *testing.T, r *fakeRedis, name string, keys []string, args ...any) string {
 	t.Helper()
-	reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts[name].Source, keys, args...).Result()
+	reply, err := r.Admin.Eval(t.Context(), fakeredis.Scripts[name].Source(), keys, args...).Result()
 	require.NoError(t, err)
 	return strings.TrimPrefix(fmt.Sprint(reply), protocol.NewToken(args[0].(string)).Tag()+" ")
 }

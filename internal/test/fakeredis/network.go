@@ -79,7 +79,7 @@ func (n *Network) fateOf(request []byte) memnet.Fate {
 // scriptsIn returns the names of the scripts that a request runs.
 func scriptsIn(request string) (names []string) {
 	for _, s := range Scripts {
-		if strings.Contains(request, s.Digest) || strings.Contains(request, s.Source) {
+		if strings.Contains(request, s.Digest()) || strings.Contains(request, s.Source()) {
 			names = append(names, s.Name)
 		}
 	}

@@ -74,7 +74,7 @@ func New(t *testing.T) *Redis {
 	require.NoError(t, err)
 	require.NoError(t, conn.Close())
 	for _, s := range Scripts {
-		r.loaded[s.Digest] = true
+		r.loaded[s.Digest()] = true
 	}
 	r.lua = fakelua.New(m.Server(), true)
 	m.Server().SetPreHook(r.PreHook)
@@ -129,7 +129,7 @@ func (r *Redis) PreHook(peer *server.Peer, cmd string, args ...string) bool {
 // tagFor returns what the script's own reply to these arguments would start with.
 func tagFor(args []string) string {
 	keys, err := strconv.Atoi(args[1])
-	if err != nil || !strings.Contains(scriptFor(args[0]).Source, "return answer(") {
+	if err != nil || !strings.Contains(scriptFor(args[0]).Source(), "return answer(") {
 		return ""
 	}
 	return protocol.NewToken(args[2+keys]).Tag() + " "
@@ -143,15 +143,15 @@ func (r *Redis) trackScripts(args []string) {
 	case "FLUSH":
 		clear(r.loaded)
 	case "LOAD":
-		r.loaded[transport.NewScript(args[1]).Digest] = true
+		r.loaded[transport.NewScript(args[1]).Digest()] = true
 	}
 }
 
 // evaluate runs a script, or replies NOSCRIPT if it is not loaded.
 func (r *Redis) evaluate(peer *server.Peer, cmd string, script *transport.Script, args []string) {
 	r.mu.Lock()
-	r.loaded[script.Digest] = r.loaded[script.Digest] || cmd == "EVAL"
-	known := r.loaded[script.Digest]
+	r.loaded[script.Digest()] = r.loaded[script.Digest()] || cmd == "EVAL"
+	known := r.loaded[script.Digest()]
 	r.mu.Unlock()
 	keys, err := strconv.Atoi(args[1])
 	switch {
@@ -162,7 +162,7 @@ func (r *Redis) evaluate(peer *server.Peer, cmd string, script *transport.Script
 	default:
 		r.Lock()
 		defer r.Unlock()
-		r.lua.Run(script.Source, args[2:2+keys], args[2+keys:], peer)
+		r.lua.Run(script.Source(), args[2:2+keys], args[2+keys:], peer)
 	}
 }
 
@@ -250,7 +250,7 @@ func (r *Redis) RequirePassword(password string) {
 	synctest.Wait()
 	if r.lua != nil {
 		for _, s := range Scripts {
-			require.NoError(r.T, r.Admin.ScriptLoad(r.T.Context(), s.Source).Err())
+			require.NoError(r.T, r.Admin.ScriptLoad(r.T.Context(), s.Source()).Err())
 		}
 		r.mu.Lock()
 		r.lua = nil

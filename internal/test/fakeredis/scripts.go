@@ -14,7 +14,7 @@ var Scripts = protocol.Load(os.DirFS(RepoRoot()))
 // scriptFor returns the script with the given digest or source, or nil.
 func scriptFor(text string) *transport.Script {
 	for _, s := range Scripts {
-		if text == s.Digest || text == s.Source {
+		if text == s.Digest() || text == s.Source() {
 			return s
 		}
 	}

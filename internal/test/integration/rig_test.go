@@ -53,14 +53,14 @@ func newRigOn(t *testing.T, server *redisserver.Server) *rig {
 		log:    &logRecorder{},
 	}
 	for _, script := range fakeredis.Scripts {
-		require.NoError(t, r.direct.ScriptLoad(t.Context(), script.Source).Err())
+		require.NoError(t, r.direct.ScriptLoad(t.Context(), script.Source()).Err())
 	}
 	return r
 }
 
 // runs matches the requests that run the named script on the named lock.
 func runs(script, name string) redisserver.Match {
-	digest := fakeredis.Scripts[script].Digest
+	digest := fakeredis.Scripts[script].Digest()
 	return func(args []string) bool { return slices.Contains(args, digest) && slices.Contains(args, keyOf(name)) }
 }
 

@@ -19,7 +19,7 @@ func main() {
 	if len(os.Args) != 2 || scripts[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "printscript: name one of these scripts:")
 		for _, name := range slices.Sorted(maps.Keys(scripts)) {
-			fmt.Fprintln(os.Stderr, scripts[name].Digest, name)
+			fmt.Fprintln(os.Stderr, scripts[name].Digest(), name)
 		}
 		os.Exit(2)
 	}

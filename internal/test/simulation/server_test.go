@@ -146,7 +146,7 @@ func (i *instance) eval(peer *server.Peer, cmd string, args []string) {
 	}
 	source := args[0]
 	if cmd == "EVAL" {
-		i.scripts[transport.NewScript(source).Digest] = source
+		i.scripts[transport.NewScript(source).Digest()] = source
 	} else if source = i.scripts[args[0]]; source == "" {
 		peer.WriteError("NOSCRIPT No matching script. Please use EVAL.")
 		return
@@ -173,7 +173,7 @@ var libraryScripts protocol.Scripts
 
 func scriptName(source string) string {
 	for _, s := range libraryScripts {
-		if s.Source == source {
+		if s.Source() == source {
 			return s.Name
 		}
 	}
