@@ -178,3 +178,12 @@ func TestScriptsAreSentWithoutComments(t *testing.T) {
 		require.Len(t, s.Digest(), 40, op)
 	}
 }
+
+// Redis builds a script's functions anew on each run, which took an eighth of the
+// instructions of a free cycle.
+func TestCommonCasesComeBeforeAnyFunction(t *testing.T) {
+	for _, name := range []string{"acquire", "extend", "release", "shared/release", "quorum/release"} {
+		before, _, _ := strings.Cut(scripts[name].Source(), "function")
+		require.Contains(t, before, "return ", name)
+	}
+}

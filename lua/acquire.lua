@@ -13,19 +13,28 @@ local token, value, ttl, retention = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- from shared/acquire.lua if the lock is not shared yet.
 local ticket, lifetime, place, stale, limit = ARGV[5], ARGV[6], ARGV[7], ARGV[8], ARGV[9]
 
--- include: reply
--- include: mint
-
 -- 1. The lock is free, and nobody waits.
 
 -- Everything that can raise an error comes before the write.
-local at = now()
+local time = redis.call('TIME')
+local at = time[1] .. string.sub('00000' .. time[2], -6)
 local contended = redis.call('EXISTS', KEYS[3]) == 1
 local set = redis.pcall('SET', KEYS[1], value, 'NX', 'PX', ttl)
-local taken = set and not failed(set)
+local taken = set and not set.err
+local unopposed = taken and not contended and not limit
 
-if taken and not contended and not limit then
-  local fence, err = mint_fence(retention)
+-- The usual case of mint_fence: the time is the fence, as the last one is older.
+local replaced = unopposed and redis.pcall('SET', KEYS[2], at, 'PX', retention, 'GET')
+if unopposed and (not replaced or #replaced == #at and replaced < at) then
+  return string.sub(token, 1, 8) .. ' ' .. at .. ' ' .. at
+end
+
+-- include: reply
+-- include: mint
+
+script_time = at
+if unopposed then
+  local fence, err = correct_fence(replaced, retention)
   -- No lock may exist without a fence.
   if err then redis.call('DEL', KEYS[1]) end
   return answer(token, err or fence .. ' ' .. at)

@@ -15,8 +15,23 @@
 -- for a renewal, which must not shorten the lease when it arrives late.
 local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
+-- include: codes
+
+-- 1. The token holds the lock alone, and renews it.
+
+-- Reads come first, since they can raise an error. The first write is a PEXPIRE,
+-- which Redis allows when it is out of memory.
+local current = redis.pcall('GET', KEYS[1])
+local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
+if held and mode == 'grow' then
+  if redis.call('PTTL', KEYS[1]) < tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
+  if KEYS[2] and redis.call('PTTL', KEYS[2]) < tonumber(retention) then redis.call('PEXPIRE', KEYS[2], retention) end
+  return string.sub(token, 1, 8) .. ' ' .. DONE
+end
+
+-- 2. The token holds the lock alone, and sets its lease.
+
 -- include: reply
--- include: value
 -- include: fence
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
@@ -30,19 +45,14 @@ local function extended(code, recorded, metadata)
   return err or code .. ' ' .. fence .. (mode == 'adopt' and metadata or '')
 end
 
--- 1. The token holds the lock alone.
-
--- Reads come first, since they can raise an error. The first write is a PEXPIRE,
--- which Redis allows when it is out of memory.
-local current = redis.pcall('GET', KEYS[1])
 if failed(current) then return refused('GET', current) end
-if owns(current, token) then
-  local recorded = mode ~= 'grow' and last_fence()
-  if mode ~= 'grow' or redis.call('PTTL', KEYS[1]) < tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
+if held then
+  local recorded = last_fence()
+  redis.call('PEXPIRE', KEYS[1], ttl)
   return answer(token, extended(DONE, recorded, string.sub(current, #token + 1)))
 end
 
--- 2. The token has lost the lock, or is a shared holder.
+-- 3. The token has lost the lock, or is a shared holder.
 
 -- include: absent
 -- include: standing
@@ -67,7 +77,7 @@ follow_longest_lease()
 if mode ~= 'grow' or left < tonumber(ttl) then set_lease(token, ttl) end
 if mode ~= 'set' or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end
 
--- 3. A shared lease has become shorter, and admit tells the first waiter.
+-- 4. A shared lease has become shorter, and admit tells the first waiter.
 
 -- include: admit
 

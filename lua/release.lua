@@ -16,20 +16,20 @@ local token, retention = ARGV[1], ARGV[2]
 -- the caller's process, and the queue's lifetime ('0' if that waiter has no inbox).
 local ticket, successor, lifetime = ARGV[3] or '', ARGV[4] or '', ARGV[5]
 
--- include: reply
--- include: value
+-- include: codes
 
 -- 1. The token holds the lock, and nobody waits.
 
 local current = redis.pcall('GET', KEYS[1])
-local held = owns(current, token)
+local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 if held and ticket == '' and successor == '' and (not KEYS[3] or redis.pcall('EXISTS', KEYS[3]) == 0) then
   redis.call('DEL', KEYS[1])
-  return answer(token, DONE)
+  return string.sub(token, 1, 8) .. ' ' .. DONE
 end
 
 -- 2. The token holds the lock, and the first waiter wants it for itself.
 
+-- include: reply
 -- include: serve
 -- include: successor
 

@@ -8,7 +8,7 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// The codes that replies start with; see lua/lib/reply.lua.
+// The codes that replies start with; see lua/lib/codes.lua.
 const (
 	codeNotHeld     = "0"
 	codeDone        = "1"

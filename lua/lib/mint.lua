@@ -7,15 +7,9 @@ local function fence_in(record)
   return record and #record <= 16 and string.find(record, '^%d+$') and tonumber(record) < 2^53 and record or nil
 end
 
--- Records and returns the next fence, max(last + 1, now), or returns nil and an
--- error reply. The clock keeps fences growing if the record is lost, and the
--- record keeps them growing if the clock steps back.
-local function mint_fence(retention)
-  local fence = now()
-  local record = redis.pcall('SET', KEYS[2], fence, 'PX', retention, 'GET')
-  local recorded = not failed(record)
-  -- Usually the record is older. Digits of equal length compare as their numbers do.
-  if recorded and (not record or #record == #fence and record < fence) then return fence end
+-- Completes mint_fence, given the reply to its SET, if the time may not be the fence.
+local function correct_fence(record, retention)
+  local fence, recorded = now(), not failed(record)
   if not recorded then
     -- Redis 6.0 has no GET option.
     record = redis.pcall('GET', KEYS[2])
@@ -28,4 +22,16 @@ local function mint_fence(retention)
   local set = recorded or redis.pcall('SET', KEYS[2], fence, 'PX', retention)
   if failed(set) then return nil, refused('SET', set) end
   return fence
+end
+
+-- Records and returns the next fence, max(last + 1, now), or returns nil and an
+-- error reply. The clock keeps fences growing if the record is lost, and the
+-- record keeps them growing if the clock steps back.
+local function mint_fence(retention)
+  local fence = now()
+  local record = redis.pcall('SET', KEYS[2], fence, 'PX', retention, 'GET')
+  -- Usually the record is older. Digits of equal length compare as their numbers do,
+  -- and an error reply has no length.
+  if not record or #record == #fence and record < fence then return fence end
+  return correct_fence(record, retention)
 end

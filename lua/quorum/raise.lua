@@ -6,16 +6,20 @@
 local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
 
 -- include: reply
--- include: standing
+-- include: value
 -- include: raise
 
 local current = redis.pcall('GET', KEYS[1])
 if failed(current) then return refused('GET', current) end
-local state, shared = standing(current, token)
-if state ~= 'held' then return answer(token, NOT_HELD) end
-raise_fence(fence, retention)
-if shared then
-  local own, metadata = holder_record(token)
-  if own and tonumber(own) < tonumber(fence) then redis.call('HSET', KEYS[5], token, fence .. metadata) end
+if owns(current, token) then
+  raise_fence(fence, retention)
+  return answer(token, DONE)
 end
+
+-- include: standing
+
+if standing(current, token) ~= 'held' then return answer(token, NOT_HELD) end
+raise_fence(fence, retention)
+local own, metadata = holder_record(token)
+if own and tonumber(own) < tonumber(fence) then redis.call('HSET', KEYS[5], token, fence .. metadata) end
 return answer(token, DONE)

@@ -10,15 +10,14 @@ local more, pause = ARGV[4] == '1', ARGV[5] == '1'
 -- Optional: the time of the grant and the minimum hold, in microseconds.
 local granted, least = ARGV[6], ARGV[7]
 
--- include: reply
--- include: value
+-- include: codes
 
--- The common case returns early, because Redis rebuilds every function below on
--- each run.
+-- The common case: the token holds the node, and nobody waits.
 if not more and not least and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
-  if owns(redis.pcall('GET', KEYS[1]), token) then
+  local current = redis.pcall('GET', KEYS[1])
+  if current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' ' then
     redis.call('DEL', KEYS[1])
-    return answer(token, DONE)
+    return string.sub(token, 1, 8) .. ' ' .. DONE
   end
 end
 

@@ -3,7 +3,7 @@
 
 local holder = ARGV[1]
 
--- include: reply
+-- include: codes
 
 local marker = redis.pcall('EXISTS', KEYS[3]) == 0 and redis.pcall('GET', KEYS[1])
 local unawaited = type(marker) == 'string' and string.find(marker, '^shared:%d+$')
@@ -14,11 +14,12 @@ local unawaited = type(marker) == 'string' and string.find(marker, '^shared:%d+$
 local holding = unawaited and redis.pcall('ZRANGE', KEYS[4], '0', '1')
 if holding and #holding == 1 and holding[1] == holder then
   redis.call('DEL', KEYS[1], KEYS[4], KEYS[5])
-  return answer(holder, DONE)
+  return string.sub(holder, 1, 8) .. ' ' .. DONE
 end
 
 -- 2. The token is one of several.
 
+-- include: reply
 -- include: holders
 
 if unawaited and lease_of(holder) then
