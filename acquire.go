@@ -33,7 +33,7 @@ import (
 // The exception is overload, when calls keep running out of time although the
 // lock keeps changing hands. A call with little time left may then be passed
 // over, for the sake of calls that can still use the lock. It still waits until
-// its limit.
+// its limit. An overload ends by itself once the load fits again.
 //
 // A release hands the lock directly to the next waiter, and tells it through
 // pub/sub. The waiter also checks Redis when the holder's lease ends, and at
@@ -43,9 +43,10 @@ import (
 // if that is longer.
 //
 // Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
-// once. A first request that fails in transit is sent up to three times. Each
-// has a timeout for its reply, which docs/usage.md lists. Once Acquire has seen
-// the lock held, it waits out any outage, including rejected credentials.
+// once. A first request that fails in transit is sent up to three times, not
+// counting those that meet a pooled connection which has been closed. Once
+// Acquire has seen the lock held, or its Cluster slot moving, it outlasts every
+// error that is not known to be final. That includes rejected credentials.
 //
 // An invalid name returns [ErrInvalidName] and a ttl below [MinTTL] returns
 // [ErrInvalidTTL], without contacting Redis. Every method caps ttl at 100
@@ -59,7 +60,7 @@ func (lk *Locker) Acquire(ctx context.Context, name string, ttl time.Duration, o
 // ahead in the queue. Inside [Locker.WithLock] for the same name, an exclusive
 // request returns ErrNotAcquired too, and a shared one [ErrDeadlock].
 //
-// It takes one round trip, or up to three if requests fail in transit. Like
+// It takes one round trip, or a few if requests fail in transit. Like
 // [Locker.Acquire], it returns within 50 ms of the end of ctx and leaves no lock
 // behind when it fails.
 func (lk *Locker) TryAcquire(ctx context.Context, name string, ttl time.Duration, opts ...AcquireOption) (*Lock, error) {

@@ -118,7 +118,7 @@ type setAcquisition struct {
 
 	wasteAllowance int   // requests that may still be wasted; see batchSize
 	grantStreak    int   // grants since the last refusal
-	replied        bool  // Redis has replied, so outages are now waited out
+	replied        bool  // Redis has replied; see outlasts
 	refusal        error // the latest error that matches ErrNotAcquired
 }
 
@@ -344,8 +344,8 @@ func (s *setAcquisition) wait(ctx context.Context, i int) (kept bool, err error)
 	return kept, err
 }
 
-// acquireOne waits for one name. Unlike Acquire, it waits out an outage that
-// hits its first request, if Redis has already replied to the set.
+// acquireOne waits for one name. Unlike Acquire, it outlasts a failure of its
+// first request, if Redis has already replied to the set.
 func (s *setAcquisition) acquireOne(ctx context.Context, e *setEntry) error {
 	var backoff transport.Backoff
 	for {

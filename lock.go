@@ -176,7 +176,7 @@ func (l *Lock) Until() time.Time {
 // lock's token, [ErrReleased] after Release and [ErrDetached] after Detach. A
 // lock that has expired locally may still have a lease in Redis.
 //
-// It takes one round trip, or up to three if requests fail in transit, and
+// It takes one round trip, or a few if requests fail in transit, and
 // returns within 50 ms of the end of ctx.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l.isZero() {
@@ -288,7 +288,7 @@ func canceled(parent context.Context, cause error) (context.Context, context.Can
 // [ErrReleased] once Release has been called, [ErrDetached] after Detach and
 // [ErrInvalidTTL] if ttl is less than [MinTTL].
 //
-// It takes one round trip, or up to three if requests fail in transit, and
+// It takes one round trip, or a few if requests fail in transit, and
 // returns within 50 ms of the end of ctx. After such a failure the lock keeps
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.

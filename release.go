@@ -22,7 +22,7 @@ const releaseGrace = 25 * time.Millisecond
 //
 // Renewal stops when Release is called. The handle ends as soon as the request
 // is sent, whatever the result, because another process may hold the lock from
-// then on. A request that fails in transit is sent up to three times, each
+// then on. A request that fails in transit is repeated a few times, each
 // limited by the client's timeouts.
 //
 // If a reply is lost and the next request finds nothing, either the first

@@ -6,8 +6,8 @@
 //
 //  1. Calls of one Locker go in order of arrival, and Lockers take turns. Readers
 //     that wait together enter together (shared.go).
-//  2. A name is overloaded when calls keep running out of time although the lock
-//     keeps moving (overload.go).
+//  2. A name is overloaded when calls keep running out of time in plain order,
+//     although the lock keeps moving (overload.go).
 //  3. Only then may a call be passed over for one with more time left, and may one
 //     that has used half of its time let other processes go first (order.go).
 //  4. A wait does not fail on a name that has been free for long (pause.go).

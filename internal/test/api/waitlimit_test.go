@@ -336,7 +336,7 @@ func TestLongWaitIsLoggedOnce(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		lines := r.Logged("")
 		require.Len(t, lines, 1)
-		require.Regexp(t, `^INFO redislock: `+longWaitMessage+` key=lock:a waited=10s holder=held by "vm/3204" for another 5\d\.\d s$`, lines[0])
+		require.Regexp(t, `^INFO redislock: `+longWaitMessage+` key=lock:a waited=10s holder=held by "vm/3204" for another 5\d\.\d s held_by=vm/3204 held_for=10s$`, lines[0])
 		time.Sleep(30 * time.Second)
 		require.NoError(t, lock.Release(t.Context()))
 		got := <-first
