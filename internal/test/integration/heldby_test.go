@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // checkHeldBy checks HeldBy for each state of a name, in every call that
-// reports it.
+// reports it. The order is left to the tests in virtual time, since a slow server
+// of a quorum can change it.
 func checkHeldBy(t *testing.T, lk, admin *redislock.Locker) {
 	ctx := t.Context()
 	hold(t, lk, "exclusive", time.Hour, redislock.WithMetadata("writer"))
@@ -20,12 +22,12 @@ func checkHeldBy(t *testing.T, lk, admin *redislock.Locker) {
 	hold(t, lk, "shared", time.Hour, redislock.WithShared())
 	hold(t, lk, "shared", 3*time.Hour, redislock.WithShared(), redislock.WithMetadata("third"))
 	require.NoError(t, hold(t, lk, "kept", time.Hour, redislock.WithMinHold(time.Hour), redislock.WithMetadata("done")).Release(ctx))
-	want := map[string][]string{"exclusive": {"writer"}, "shared": {"first reader", "", "third"}, "kept": nil}
+	want := map[string][]string{"exclusive": {"writer"}, "shared": {"", "first reader", "third"}, "kept": nil}
 
 	listed := make(map[string][]string)
 	for info, err := range admin.List(ctx, "") {
 		require.NoError(t, err)
-		listed[info.Name] = info.HeldBy
+		listed[info.Name] = slices.Sorted(slices.Values(info.HeldBy))
 	}
 	assert.Equal(t, want, listed)
 
@@ -38,7 +40,7 @@ func checkHeldBy(t *testing.T, lk, admin *redislock.Locker) {
 		for i, call := range calls {
 			info, err := call(ctx, name)
 			require.NoError(t, err)
-			assert.Equal(t, heldBy, info.HeldBy, "%s, call %d", name, i)
+			assert.ElementsMatch(t, heldBy, info.HeldBy, "%s, call %d", name, i)
 			assert.Equal(t, len(heldBy), info.Holders, "%s, call %d", name, i)
 			assert.Equal(t, i >= 2, info.Revoked, "%s, call %d", name, i)
 		}

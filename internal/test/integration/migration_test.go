@@ -223,8 +223,8 @@ func (c *lossyClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	case n == 0:
 		c.after()
 	}
-	cmd.SetErr(io.EOF)
-	return io.EOF
+	cmd.SetErr(io.ErrUnexpectedEOF)
+	return io.ErrUnexpectedEOF
 }
 
 // cleanupDuringMigration checks that an orphaned lock is removed before the
@@ -240,7 +240,7 @@ func (c *clusterRig) cleanupDuringMigration(t *testing.T) {
 	client.n.Store(3)
 	lk := c.lockerWith(client)
 	_, err := lk.TryAcquire(ctx, name, time.Minute)
-	require.ErrorIs(t, err, io.EOF)
+	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
 	c.awaitFree(t, name)
 	m.Finish(t)
 	require.NoError(t, hold(t, lk, name, time.Minute).Release(ctx))
