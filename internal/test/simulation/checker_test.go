@@ -205,7 +205,8 @@ func (c *checker) begin(by *worker, method string, req request) *call {
 	for _, name := range req.names {
 		r := c.record(name)
 		c.note(r, call.id, method, "", []any{req.mode, req.ttl, len(req.names)})
-		if len(req.names) == 1 && !req.try {
+		// The sets of a recovery world all wait for the same name.
+		if (len(req.names) == 1 || c.world.plan.Kind == recoveryWorld && name == busyName) && !req.try {
 			r.waiters = append(r.waiters, call)
 			c.checkIdle(r)
 		}

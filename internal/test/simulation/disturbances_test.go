@@ -60,7 +60,10 @@ func (p *plan) addLoad(r rng) {
 	n, hold := pick(r, 1, 2, 3, 4, 8), r.between(80*time.Millisecond, 250*time.Millisecond)
 	permits := max(1, p.Modes[0].Limit)
 	p.addProcesses(r, n, processPlan{Workers: permits * 14 / n})
-	handoff := 3 * p.roundTrip()
+	sets, handoff := r.chance(0.15), 3*p.roundTrip()
+	if sets {
+		handoff *= 2
+	}
 	if p.Deployment == quorum {
 		handoff += 20 * time.Millisecond // its share of the pauses for pollers
 	}
@@ -82,14 +85,15 @@ func (p *plan) addLoad(r rng) {
 		if q.Role = pick(r, poolRole, poolRole, poolRole, arrivalsRole); q.Role == arrivalsRole || p.shares() {
 			slowest += time.Duration(permits) * hold // a holder's process may be in the queue too
 		}
+		slowest += time.Duration(permits-1) * hold // permits may come free together
 		q.Limits, q.Timeout = limits, scale(slowest, 1/used)
 		switch {
 		case q.Role == arrivalsRole:
 			// Calls without a limit would pile up for as long as a disturbance
 			// lasts, and no settling time would do.
 			q.Pause, q.Limits = slowest, without(slices.Clone(limits), noLimit)
-		case q.Workers == 1 && i > 0 && r.chance(0.1):
-			q.Role, q.Timeout = setsRole, max(q.Timeout, 5*slowest) // see AcquireAll
+		case sets:
+			q.Role = setsRole
 		}
 		if len(p.Modes) > 1 && r.chance(0.3) {
 			q.Modes = []mode{pick(r, p.Modes...)}

@@ -38,10 +38,12 @@ func (p *plan) handoffLimit() time.Duration {
 }
 
 // backToPlainOrder reports whether a recovery world must serve its waiters as a
-// hot world does. The checker cannot tell which name a set is waiting for.
+// hot world does. Sets in mixed modes have no order: one may find its second name
+// taken, and give back the first.
 func (w *world) backToPlainOrder() bool {
-	return w.plan.Kind == recoveryWorld && w.plan.steady(w.age()) &&
-		!slices.ContainsFunc(w.plan.Processes, func(q processPlan) bool { return q.Role == setsRole })
+	p := &w.plan
+	sets := slices.ContainsFunc(p.Processes, func(q processPlan) bool { return q.Role == setsRole })
+	return p.Kind == recoveryWorld && p.steady(w.age()) && !(sets && p.shares())
 }
 
 // checkIdle checks that waiters that fit are served promptly. It must run
@@ -94,6 +96,8 @@ func (c *checker) checkOrder(r *record, winner *call) {
 		switch {
 		case w.Shared && winner.Shared && (w.Limit == 0 || w.granted || together):
 			// Shared calls that are admitted together return in any order.
+		case process == winner.by.process && len(w.names) > 1 && winner.began.Sub(w.began) < p.handoffLimit():
+			w.overtakes = nil // a set may try its names before it joins the local queue
 		case process == winner.by.process:
 			if w.began.Before(winner.began) {
 				c.fail(r, "%s (%s) passes %s (%s) in the local queue", winner.id, winner.mode, w.id, w.mode)

@@ -114,10 +114,16 @@ var faults = []fault{
 	{"an unfamiliar error leaves a finished tick unrecorded", "recovery,no writes", []patch{
 		{"once.go", "transport.IsFinal(err)", "!transport.IsOutage(err)"},
 	}},
+	{"a withdrawal that Redis refused counts as done", "recovery,no writes,single,exclusive", []patch{
+		{"lua/release.lua", "withdrawal_err or ", ""},
+	}},
 	{"forgotten connections count as an outage", "recovery,forget", []patch{
 		{"internal/waitq/failure.go", "w.pool.Explains(err)", "false"},
 	}},
 
+	{"a completed set counts as a call that ran out of time", "recovery,exclusive,alone", []patch{
+		{"wait.go", " && !a.opts.inSet", ""},
+	}},
 	{"simultaneous tries each take a part of a set", "sets,cluster", []patch{
 		{"acquireall.go", "s.opts.wait == 0", "false"},
 	}},
