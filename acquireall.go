@@ -25,8 +25,7 @@ const MaxNames = 100_000
 //
 // A large set takes several round trips, so ttl and any time limit must allow
 // for its size. With WithWait(0), exactly one of several simultaneous calls for
-// the same free set succeeds. That costs one more round trip. A call that waits
-// may need it too, if the set was busy the last time.
+// the same free set succeeds.
 //
 // AcquireAll waits for taken names one at a time, as [Locker.Acquire] does.
 // Meanwhile it may hold some of the others. It gives those back if the wait

@@ -10,6 +10,9 @@
 //			return rebuild(ctx, lock.Fence())
 //		})
 //
+// An error from WithLock does not always mean that the work was not done, since
+// the release can fail too. The package example tells the outcomes apart.
+//
 // [Locker.TryWithLock] skips the function if the name is taken.
 // [Locker.Acquire] and [Locker.TryAcquire] leave the release to the caller.
 // [Locker.WithLocks] takes several names at once, [WithShared] and [WithLimit]
@@ -25,8 +28,8 @@
 //     compares the token and changes the key.
 //   - A holder's context ends before its lease can expire in Redis, even if
 //     Redis is unreachable.
-//   - The fencing tokens of a name only grow, unless Redis loses its record of
-//     the last one while its clock is behind that record.
+//   - The fencing tokens of a name only grow. That holds even if Redis loses its
+//     data, provided that its clock has not gone back.
 //   - Calls on one Locker are served in order of arrival, and Lockers take
 //     turns. Overload and polling relax the order; see [Locker.Acquire].
 //

@@ -33,7 +33,9 @@ func exampleRedis() (*redis.Client, exampleServer) {
 // holders noticing, as if the process had been paused.
 func (s exampleServer) expire(lease time.Duration) { s.FastForward(lease) }
 
-// Create one client and one Locker, and share them among all goroutines.
+// Create one client and one Locker, and share them among all goroutines. Keep
+// the error of the work apart from that of the lock, so that finished work is
+// not repeated only because its release failed.
 func Example() {
 	client, server := exampleRedis() // in your program: redis.NewClient
 	defer server.Close()
@@ -44,16 +46,28 @@ func Example() {
 		fmt.Println("charging", account)
 		return nil // the database should reject a fence below the highest it has seen
 	}
-	err := locker.WithLock(context.Background(), "account:7", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
-		return charge(ctx, "account 7", lock.Fence()) // ctx is canceled if the lock is lost
+	var started bool
+	var workErr error
+	lockErr := locker.WithLock(context.Background(), "account:7", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
+		started = true
+		workErr = charge(ctx, "account 7", lock.Fence()) // ctx is canceled if the lock is lost
+		return nil
 	})
 	switch {
-	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
-		fmt.Println("the work may have run twice:", err)
-	case err != nil:
-		fmt.Println("failed:", err)
+	case !started:
+		fmt.Println("not started:", lockErr)
+	case errors.Is(lockErr, redislock.ErrLost), errors.Is(lockErr, redislock.ErrNotHeld):
+		fmt.Println("may have run twice:", errors.Join(lockErr, workErr))
+	case workErr != nil:
+		fmt.Println("failed:", workErr)
+	case lockErr != nil:
+		fmt.Println("done, but not released:", lockErr)
+	default:
+		fmt.Println("done")
 	}
-	// Output: charging account 7
+	// Output:
+	// charging account 7
+	// done
 }
 
 // WithLock waits for the lock, renews it while the function runs, and releases
@@ -98,11 +112,8 @@ func ExampleLocker_WithLock_lost() {
 		fmt.Println("stop working:", errors.Is(context.Cause(ctx), redislock.ErrLost))
 		return nil
 	})
-	switch {
-	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
+	if errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld) {
 		fmt.Println("the work may have run twice")
-	case err != nil:
-		fmt.Println("failed:", err)
 	}
 	// Output:
 	// stop working: true
@@ -830,10 +841,13 @@ func ExampleNewQuorum() {
 }
 
 func ExampleNewQuorum_clients() {
-	clients := []redislock.Client{
-		redis.NewClient(&redis.Options{Addr: "redis1:6379", DialerRetries: 1}),
-		redis.NewClient(&redis.Options{Addr: "redis2:6379", DialerRetries: 1}),
-		redis.NewClient(&redis.Options{Addr: "redis3:6379", DialerRetries: 1}),
+	var clients []redislock.Client
+	for _, addr := range []string{"redis1:6379", "redis2:6379", "redis3:6379"} {
+		clients = append(clients, redis.NewClient(&redis.Options{
+			Addr:          addr,
+			DialerRetries: 1,
+			DialTimeout:   time.Second,
+		}))
 	}
 	locker, err := redislock.NewQuorum(clients)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/redislock/redislock/internal/cleanup"
 )
 
-// A state is the place of a handle in its life cycle, which docs/design.md shows
-// as a diagram. Only [Lock.move] changes it.
+// A state is the place of a handle in its life cycle. Only [Lock.move] changes
+// it. docs/internals/design.md has a diagram.
 type state uint8
 
 const (

@@ -25,5 +25,5 @@ var sources embed.FS
 //
 // Those in lua/shared serve a lock that is shared, and those in lua/quorum run on
 // the nodes of a quorum. Each file documents its keys, arguments and replies, which
-// internal/protocol encodes. docs/scripts.md is a guide to them.
+// internal/protocol encodes. docs/internals/scripts.md is a guide to them.
 var scripts = protocol.Load(sources)

@@ -41,14 +41,17 @@ func (c *Cache) Get(ctx context.Context, key string) (string, error) {
 }
 
 func (c *Cache) fill(ctx context.Context, key string) (value string, err error) {
-	err = c.Locker.WithLock(ctx, "fill:"+key, 10*time.Second, func(ctx context.Context, _ *redislock.Lock) (err error) {
+	lockErr := c.Locker.WithLock(ctx, "fill:"+key, 10*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
 		if value, err = c.Client.Get(ctx, key).Result(); !errors.Is(err, redis.Nil) {
-			return err // nil if another process has filled it
+			return nil // another process has filled it, or the read failed
 		}
-		if value, err = c.Load(ctx, key); err != nil {
-			return err
+		if value, err = c.Load(ctx, key); err == nil {
+			err = c.Client.Set(ctx, key, value, time.Hour).Err()
 		}
-		return c.Client.Set(ctx, key, value, time.Hour).Err()
+		return nil
 	})
-	return value, err
+	if errors.Is(lockErr, redislock.ErrNotRun) {
+		return "", lockErr
+	}
+	return value, err // the value is good even if the release failed
 }

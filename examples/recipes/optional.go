@@ -17,9 +17,9 @@ func resize(ctx context.Context, locker *redislock.Locker, image string, work fu
 		return nil
 	}, redislock.WithWait(2*time.Second))
 	switch {
-	case ran && err != nil:
+	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
 		slog.WarnContext(ctx, "the image may have been resized twice", "error", err)
-	case ran:
+	case ran: // a lock that was not released expires
 	case errors.Is(err, redislock.ErrNotAcquired), ctx.Err() != nil:
 		return err
 	default:

@@ -3,6 +3,8 @@ package recipes
 import (
 	"context"
 	"errors"
+	"log"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,6 +79,36 @@ func TestCacheFillOutlivesItsFirstCaller(t *testing.T) {
 	})
 }
 
+// A cacheWithOutage takes Redis down right after each write.
+type cacheWithOutage struct {
+	redis.Cmdable
+	r *redislocktest.Redis
+}
+
+func (c cacheWithOutage) Set(ctx context.Context, key string, value any, ttl time.Duration) *redis.StatusCmd {
+	defer c.r.Down()
+	return c.Cmdable.Set(ctx, key, value, ttl)
+}
+
+func TestCacheFailsOnlyWithoutAValue(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		failure := errors.New("the database is down")
+		cache := &Cache{Client: cacheWithOutage{r.Client(), r}, Locker: r.Locker()}
+		cache.Load = func(context.Context, string) (string, error) { return "", failure }
+		_, err := cache.Get(t.Context(), "price")
+		require.ErrorIs(t, err, failure)
+
+		r.Hold("fill:stock")
+		_, err = cache.Get(t.Context(), "stock")
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+
+		cache.Load = func(context.Context, string) (string, error) { return "9.90", nil }
+		value, err := cache.Get(t.Context(), "price")
+		require.NoError(t, err, "only the release failed")
+		assert.Equal(t, "9.90", value)
+	})
+}
+
 func TestUnlockByNameReportsLossAndSparesOthers(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		ctx, m := t.Context(), &Mutexes{Locker: r.Locker()}
@@ -117,17 +149,22 @@ func TestOptionalLock(t *testing.T) {
 		before, during func(*redislocktest.Redis)
 		runs           int
 		want           error
+		twice          bool // the log says that the work may have run twice
 	}{
 		"free":               {runs: 1, want: failed},
 		"taken":              {before: func(r *redislocktest.Redis) { r.Hold("resize:cat") }, want: redislock.ErrNotAcquired},
 		"down":               {before: (*redislocktest.Redis).Down, runs: 1, want: failed},
-		"lost while working": {during: func(r *redislocktest.Redis) { r.Lose("resize:cat") }, runs: 1, want: failed},
+		"lost while working": {during: func(r *redislocktest.Redis) { r.Lose("resize:cat") }, runs: 1, want: failed, twice: true},
+		"not released":       {during: (*redislocktest.Redis).Down, runs: 1, want: failed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 				if c.before != nil {
 					c.before(r)
 				}
+				var logged strings.Builder
+				defer log.SetOutput(log.Writer())
+				log.SetOutput(&logged) // where slog's default handler writes
 				runs := 0
 				err := resize(t.Context(), r.Locker(), "cat", func(ctx context.Context) error {
 					runs++
@@ -140,6 +177,7 @@ func TestOptionalLock(t *testing.T) {
 				})
 				assert.ErrorIs(t, err, c.want)
 				assert.Equal(t, c.runs, runs)
+				assert.Equal(t, c.twice, strings.Contains(logged.String(), "twice"))
 			})
 		})
 	}

@@ -1,5 +1,5 @@
 // Package cleanup releases, in the background, the locks and tickets that have
-// no owner. docs/design.md states the rule that it follows.
+// no owner. docs/internals/design.md states the rule that it follows.
 //
 // A claim notes in a [State] what its requests may have left on a server. When
 // the token is no longer wanted, the claim passes that State to the server's

@@ -1,6 +1,6 @@
 -- Messages to many waiters at once. Redis counts a frozen process as subscribed,
--- so only a request shows that a waiter is alive. docs/scripts.md compares the
--- ways in which the scripts ask for one.
+-- so only a request shows that a waiter is alive. docs/internals/scripts.md
+-- compares the ways in which the scripts ask for one.
 
 -- include: queue
 

@@ -66,7 +66,7 @@ func runProgram(t *testing.T, program string) {
 
 	out, err := exec.CommandContext(t.Context(), gotool, "run", file).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	require.Regexp(t, `(?m)^holding order:42, fence \d+$`, string(out))
+	require.Regexp(t, `^holding order:42, fence \d+\n$`, string(out))
 	require.False(t, m.Exists("lock:order:42"), "the program left its lock behind")
 }
 
@@ -88,6 +88,20 @@ func TestPageLinks(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Comments and tests name pages by their path from the root.
+func TestSourcesNamePagesThatExist(t *testing.T) {
+	found := 0
+	for _, suffix := range []string{".go", ".lua", ".yml"} {
+		for file, text := range readFiles(t, suffix) {
+			for _, page := range captures(`\b(docs/[\w/]+\.md)`, text) {
+				found++
+				assert.FileExists(t, page, "named in %s", file)
+			}
+		}
+	}
+	require.NotZero(t, found)
 }
 
 // anchors returns the fragment identifiers that GitHub derives from headings.

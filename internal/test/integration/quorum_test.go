@@ -100,8 +100,7 @@ func TestServerQuorumSkipsUnreachableNode(t *testing.T) {
 	}
 }
 
-// Fencing tokens increase across the loss of all data and minority failures
-// (docs/faults.md, 50).
+// Fencing tokens increase across the loss of all data and minority failures.
 func TestServerQuorumFencesGrowWhateverHappens(t *testing.T) {
 	t.Parallel()
 	q := newQuorumRig(t, 3)
@@ -152,7 +151,7 @@ func TestServerQuorumLockSurvivesRollingRestart(t *testing.T) {
 	q.awaitClean(t)
 }
 
-// One server never counts as two nodes (docs/faults.md, 41).
+// One server never counts as two nodes.
 func TestServerNewQuorumRefusesTheSameServerTwice(t *testing.T) {
 	t.Parallel()
 	q := newQuorumRig(t, 2)

@@ -1,0 +1,82 @@
+package docs
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/leader"
+	"github.com/redislock/redislock/redislocktest"
+	"github.com/redislock/redislock/schedule"
+)
+
+// README.md quotes one call from each test in this file.
+
+func TestReadmeSkipsWhenBusy(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, locker, exports := t.Context(), r.Locker(), 0
+		export := func(context.Context) error { exports++; return nil }
+		try := func() bool {
+			ran, err := locker.TryWithLock(ctx, "export", 30*time.Second,
+				func(ctx context.Context, _ *redislock.Lock) error { return export(ctx) })
+			require.NoError(t, err)
+			return ran
+		}
+		require.True(t, try())
+		r.Hold("export")
+		require.False(t, try())
+		require.Equal(t, 1, exports)
+	})
+}
+
+func TestReadmeSemaphore(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, locker := t.Context(), r.Locker()
+		render := func(ctx context.Context) error { return work(ctx, nil) }
+		require.Equal(t, 2*time.Second, runConcurrently(t, 6, func() error {
+			err := locker.WithLock(ctx, "render", 30*time.Second,
+				func(ctx context.Context, _ *redislock.Lock) error { return render(ctx) },
+				redislock.WithLimit(3))
+			return err
+		}))
+	})
+}
+
+func TestReadmeScheduledJob(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		time.Sleep(10 * time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
+		defer cancel()
+		ticks := make(chan string, 10)
+		bill := func(_ context.Context, tick time.Time) error {
+			ticks <- tick.UTC().Format("15:04")
+			return nil
+		}
+		runConcurrently(t, 3, func() error {
+			locker := redislock.New(r.Client())
+			hourly := schedule.CatchUp(schedule.Every(time.Hour), 30*time.Minute)
+			err := schedule.Run(ctx, locker, "billing", hourly, 30*time.Second,
+				func(ctx context.Context, tick time.Time, _ *redislock.Lock) error { return bill(ctx, tick) })
+			if errors.Is(err, context.DeadlineExceeded) {
+				return nil
+			}
+			return err
+		})
+		require.Len(t, ticks, 3)
+		require.Equal(t, []string{"00:00", "01:00", "02:00"}, []string{<-ticks, <-ticks, <-ticks})
+	})
+}
+
+func TestReadmeLeader(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, locker, done := t.Context(), r.Locker(), errors.New("done")
+		index := func(context.Context, int64) error { return done }
+		err := leader.New(locker, "indexer", 15*time.Second).Run(ctx,
+			func(ctx context.Context, term int64) error { return index(ctx, term) })
+		require.Equal(t, done, err)
+	})
+}
