@@ -83,7 +83,7 @@ var faults = []fault{
 		{"acquire.go", "a.awaitWithdrawal(failedAt)", "_ = failedAt"},
 	}},
 	{"a release treats a slow reply as a lost one", "operator,single", []patch{
-		{"release.go", "if maybeExecuted &&", "if (maybeExecuted || time.Since(a.at) > 15*time.Millisecond) &&"},
+		{"release.go", "if maybeExecuted &&", "if (maybeExecuted || time.Since(began.at) > 15*time.Millisecond) &&"},
 	}},
 	{"a release blames the next holder for a lost reply", "flaky,single,exclusive", []patch{
 		{"internal/backend/backend.go", "age-age/drift > time.Since(t)", "age-age/drift >= 0"},
