@@ -48,7 +48,7 @@ func TestReadmeSemaphore(t *testing.T) {
 
 func TestReadmeScheduledJob(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-		time.Sleep(10 * time.Minute)
+		time.Sleep(50 * time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		ticks := make(chan string, 10)
@@ -58,9 +58,11 @@ func TestReadmeScheduledJob(t *testing.T) {
 		}
 		runConcurrently(t, 3, func() error {
 			locker := redislock.New(r.Client())
-			hourly := schedule.CatchUp(schedule.Every(time.Hour), 30*time.Minute)
+			hourly := schedule.CatchUp(schedule.Every(time.Hour), time.Hour)
 			err := schedule.Run(ctx, locker, "billing", hourly, 30*time.Second,
-				func(ctx context.Context, tick time.Time, _ *redislock.Lock) error { return bill(ctx, tick) })
+				func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
+					return bill(ctx, tick)
+				})
 			if errors.Is(err, context.DeadlineExceeded) {
 				return nil
 			}

@@ -77,9 +77,8 @@ func TestPackingMayTakeLongerThanTheLease(t *testing.T) {
 
 func transfer(ctx context.Context, locker *redislock.Locker, from, to string, move func(ctx context.Context) error) error {
 	accounts := []string{"account:" + from, "account:" + to}
-	return locker.WithLocks(ctx, accounts, 30*time.Second, func(ctx context.Context, _ *redislock.Locks) error {
-		return move(ctx)
-	})
+	return locker.WithLocks(ctx, accounts, 30*time.Second,
+		func(ctx context.Context, _ *redislock.Locks) error { return move(ctx) })
 }
 
 func TestOpposingTransfersDoNotDeadlock(t *testing.T) {
