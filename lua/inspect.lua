@@ -3,8 +3,8 @@
 -- Keys: lock, fence, queue, leases, holders; all but the first are optional.
 -- Reply: "left fence granted waiters listed", then strings as " length string".
 -- left is the PTTL, fence the last one minted, and granted the holder's. The first
--- string is the lock's value. The next listed ones are shared holders, longest lease
--- first, as "id fence metadata". The rest are the metadata of the first waiters.
+-- string is the lock's value. Then come as many shared holders as listed says, longest
+-- lease first, as "id fence metadata". The rest are the metadata of the first waiters.
 
 -- Optional: a shared holder, which is then reported as if it were the only one.
 local token = ARGV[1]

@@ -41,9 +41,9 @@ func (e every) Next(t time.Time) time.Time {
 	return t.Add(-offset).Truncate(period).Add(offset).Add(period)
 }
 
-// CatchUp returns a schedule with the ticks of s that survives a restart. A
-// [Run] of the result begins with the newest tick that was due at most within
-// before the call, unless that tick is complete. Older ticks are not made up.
+// CatchUp returns a schedule with the ticks of s that survives a restart.
+// [Run] first takes up the newest past tick, if that is no older than within and
+// has not been completed. Older ticks are not made up.
 // If another host is running the tick, Run waits, and takes over if that host
 // fails or stops.
 //

@@ -71,7 +71,7 @@ type AcquireAttempt struct {
 	protocol.Registration
 	Unbatched bool // use a round trip of its own
 	NoWait    bool // the caller does not wait for the lock
-	Waiting   bool // it is waiting already, and a lost reply must not hold up a grant
+	Waiting   bool // a grant may be pushed meanwhile, so a timeout applies even if ctx cannot end
 }
 
 // An ExtendAttempt describes one request to set the lease.

@@ -72,10 +72,10 @@ func (s *survey) holder() (protocol.InspectReply, bool) {
 	return protocol.InspectReply{Left: leftFree, Fence: s.fence}, false
 }
 
-// sharers returns the holders of the shared lock h that a majority may have,
-// and reports whether the nodes that have not answered can no longer change
-// that. One node's list will not do: it lacks a reader that came while the node
-// was down, and has one whose release it missed.
+// sharers returns the holders of the shared lock h that a majority may have.
+// settled is true if the nodes that have yet to answer cannot change the list.
+// One node's list will not do: it lacks a reader that came while the node was
+// down, and has one whose release it missed.
 //
 // It returns none if a node has cut its list short, since that proves nothing.
 func (s *survey) sharers(h protocol.InspectReply) (all []protocol.Sharer, settled bool) {

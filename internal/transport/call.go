@@ -159,7 +159,7 @@ func (c *Call) Queued() bool { return !c.Finished() && c.Request.progress.stage.
 
 // OutcomeKnown reports whether the outcome of the call is certain, so that the
 // request cannot be executed later.
-func (c *Call) OutcomeKnown() bool { return !c.InFlight() && !c.Class.Has(Executed) }
+func (c *Call) OutcomeKnown() bool { return !c.InFlight() && !c.Class.Has(maybeExecuted) }
 
 // Finished reports whether Finish has been called. Unlike Done, it does not
 // make Reply and Err safe to read from another goroutine.

@@ -15,11 +15,11 @@ import (
 type Class uint8
 
 const (
-	// Executed: the request may have run, or may still.
-	Executed Class = 1 << iota
-	// Late: the request may run at any later time, because the server
+	// maybeExecuted: the request may have run, or may still.
+	maybeExecuted Class = 1 << iota
+	// maybeLate: the request may run at any later time, because the server
 	// was not seen to close its connection.
-	Late
+	maybeLate
 	// Transient: a prompt retry may succeed.
 	Transient
 	// Outage: Redis is known not to serve for now.
@@ -47,7 +47,7 @@ const (
 	// The server did not get the request, or cannot serve yet.
 	unavailable = Transient | Outage
 	// The request may have arrived, but its reply did not.
-	replyLost = unavailable | Executed
+	replyLost = unavailable | maybeExecuted
 	// The connection broke, or a hook failed.
 	dropped = replyLost | Collateral
 	// The server rejected the connection rather than the command. A first
@@ -57,7 +57,7 @@ const (
 	// The server understood the request and did nothing.
 	refused Class = 0
 	// The reply proves nothing, since it may come from a proxy.
-	unfamiliar = Unfamiliar | Executed
+	unfamiliar = Unfamiliar | maybeExecuted
 )
 
 // replies classifies error replies by their state; see HasState. The codes are
@@ -88,7 +88,7 @@ var replies = []struct {
 		"ACL failure", "The user executing the script", // NOPERM inside a script
 	}},
 	{refused, []string{"NOSCRIPT", "MOVED", "ASK", "wrong number of arguments"}},
-	{dropped | Late, proxyFailures},
+	{dropped | maybeLate, proxyFailures},
 }
 
 // Classify returns what is known about a request that ended with err.
@@ -100,8 +100,8 @@ func Classify(err error) Class {
 	if IsContextError(err) || IsTimeout(err) {
 		// One caller's context or TTL can cause these.
 		class &^= common | Collateral
-		if class.Has(Executed) {
-			class |= Late
+		if class.Has(maybeExecuted) {
+			class |= maybeLate
 		}
 	}
 	return class
@@ -149,13 +149,13 @@ func classOfFailure(f Failure) (class Class) {
 		return f.known()
 	case multiError:
 		for _, part := range f.Parts() {
-			class |= Classify(part) & (Late | Permanent)
+			class |= Classify(part) & (maybeLate | Permanent)
 		}
 	}
 	if f.MaybeExecuted() {
-		class |= Executed
+		class |= maybeExecuted
 	} else {
-		class &^= Late
+		class &^= maybeLate
 	}
 	if f.Transient() { // only a minority can be set up wrongly
 		class = class&^Permanent | Transient
@@ -166,11 +166,11 @@ func classOfFailure(f Failure) (class Class) {
 	return class
 }
 
-// MaybeExecuted reports whether err is of the class [Executed].
-func MaybeExecuted(err error) bool { return Classify(err).Has(Executed) }
+// MaybeExecuted reports whether err leaves open that its request has run, or will.
+func MaybeExecuted(err error) bool { return Classify(err).Has(maybeExecuted) }
 
-// MaybeLate reports whether err is of the class [Late].
-func MaybeLate(err error) bool { return Classify(err).Has(Late) }
+// MaybeLate reports whether err leaves open that its request runs at any later time.
+func MaybeLate(err error) bool { return Classify(err).Has(maybeLate) }
 
 // MaybeCollateral reports whether err is of the class [Collateral].
 func MaybeCollateral(err error) bool { return Classify(err).Has(Collateral) }
@@ -181,8 +181,8 @@ func IsTransient(err error) bool { return Classify(err).Has(Transient) }
 // IsOutage reports whether err is of the class [Outage].
 func IsOutage(err error) bool { return Classify(err).Has(Outage) }
 
-// IsFinal reports whether err is known to outlast a wait. Whoever has something at
-// stake, such as a place in the queue or a finished tick, retries any other error.
+// IsFinal reports whether waiting is known not to cure err. Whoever has something
+// at stake, such as a place in the queue or a finished tick, retries any other.
 func IsFinal(err error) bool { return Classify(err)&(Outage|Unfamiliar) == 0 }
 
 // IsRejected reports whether the server or the client rejected the handshake,

@@ -34,7 +34,7 @@ type failure struct {
 
 func (f *failure) Error() string       { return f.text }
 func (f *failure) Unwrap() error       { return f.cause }
-func (f *failure) MaybeExecuted() bool { return f.class.Has(Executed) }
+func (f *failure) MaybeExecuted() bool { return f.class.Has(maybeExecuted) }
 func (f *failure) Transient() bool     { return f.class.Has(Transient) }
 func (f *failure) Outage() bool        { return f.class.Has(Outage) }
 func (f *failure) known() Class        { return f.class }
@@ -72,7 +72,7 @@ func noReply(waited time.Duration, stage int32, class Class, shortage string) er
 
 // notSent wraps the error of a request that was never written.
 func notSent(err error) error {
-	return &failure{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ (Executed | Late)}
+	return &failure{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ (maybeExecuted | maybeLate)}
 }
 
 // resent returns the error for a command that the client resent after err and
@@ -108,8 +108,8 @@ func notReplicated(reason string, class Class) error {
 
 var (
 	// errReplaced is the error of a call that a stallMonitor gave up on.
-	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | Late}
+	errReplaced error = &failure{text: "no reply, and the slot has got another primary", class: replyLost | maybeLate}
 	// errWrongReply does not quote the reply, which may be the application's
 	// data.
-	errWrongReply error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | Late}
+	errWrongReply error = &failure{text: "unexpected script reply: it does not name its request", class: replyLost | maybeLate}
 )

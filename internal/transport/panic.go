@@ -17,7 +17,7 @@ type PanicError struct {
 
 // ErrGoexit is the result of work whose goroutine a client hook has ended. The
 // stack has been logged with the error of the request.
-var ErrGoexit error = &PanicError{failure: failure{text: goexitText, class: Executed | Collateral}}
+var ErrGoexit error = &PanicError{failure: failure{text: goexitText, class: maybeExecuted | Collateral}}
 
 const goexitText = "a hook or mock of the client called runtime.Goexit"
 
@@ -26,7 +26,7 @@ func newPanicError(value any) *PanicError {
 	if value != nil {
 		text = fmt.Sprintf("a hook or mock of the client panicked: %v", value)
 	}
-	return &PanicError{failure{text: text, class: Executed | Collateral}, string(debug.Stack())}
+	return &PanicError{failure{text: text, class: maybeExecuted | Collateral}, string(debug.Stack())}
 }
 
 // Recover runs f and calls failed if f panics or calls runtime.Goexit. After

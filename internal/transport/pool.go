@@ -57,7 +57,7 @@ func ClosedIn(client any, err error) error {
 	if !isHangUp(err) {
 		return err
 	}
-	idle := 1 // in all, as many attempts as go-redis makes by default
+	idle := 1 // without statistics, one extra attempt makes four, as in go-redis
 	if c, ok := client.(interface{ PoolStats() *redis.PoolStats }); ok {
 		stats := c.PoolStats()
 		if idle = int(stats.IdleConns); stats.PipelineStats != nil {
@@ -91,8 +91,9 @@ type StalePool struct {
 }
 
 // Explains reports whether err may be due to an old connection. The attempt
-// should then be repeated at once, and not be counted. That happens at most once
-// for each connection, since other callers may keep refilling the pool.
+// should then be repeated at once, and not be counted. Other callers may keep
+// refilling the pool, so it allows only one repeat for each connection that was
+// idle at the first hang-up.
 func (p *StalePool) Explains(err error) bool {
 	idle := idleAfter(err)
 	if p.closed == 0 {

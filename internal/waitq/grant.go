@@ -44,12 +44,12 @@ func ParseGrant(payload string) (token string, g Grant, ok bool) {
 	return token, g, token != "" && errFence == nil && errTime == nil && errHolders == nil && shared == (g.Holders > 0) && g.Fence >= 0
 }
 
-// AnnouncedLease returns the ms that the holder has left, if g is such an
-// announcement instead of a grant.
+// AnnouncedLease reports whether g announces the holder's remaining lease instead
+// of a grant, and returns that lease.
 func (g Grant) AnnouncedLease() (ms int64, ok bool) { return g.Server, g.Fence == 0 && g.Server > 0 }
 
-// PromptsHolder reports whether g, instead of a grant, is a request to check the
-// lock that applies to a holder too.
+// PromptsHolder reports whether g asks its token to check the lock even if it is
+// the holder.
 func (g Grant) PromptsHolder() bool { return g.Fence == 0 && g.Server == 0 }
 
 // A registration ties the two clocks together: it holds the local time before a

@@ -2,13 +2,13 @@ package waitq
 
 import "time"
 
-// leavingTrips is for how many round trips a new head should stay. Each head
-// that leaves costs Redis an attempt and a withdrawal.
+// leavingTrips is how many round trips of time a new head should have left. Each
+// head that leaves costs Redis an attempt and a withdrawal.
 const leavingTrips = 8
 
-// end returns when w is expected to give up, or zero for never. A call without
-// a deadline shares the timeout of those that were canceled, unless it is still
-// waiting long after them.
+// end returns when w is expected to give up, or zero for never. A call without a
+// deadline is assumed to time out at the age at which another was canceled, until
+// it has waited twice that long.
 func (q *Queue) end(w *Waiter, now time.Time) time.Time {
 	if p := q.load.patience; w.Deadline.IsZero() && w.Done != nil && now.Sub(w.joined) < 2*p {
 		return w.joined.Add(p)
@@ -16,8 +16,8 @@ func (q *Queue) end(w *Waiter, now time.Time) time.Time {
 	return w.Deadline
 }
 
-// hurried reports whether rule 3 applies to w: it has waited during an overload,
-// and has no more time than the calls that missed. Other waiters are patient.
+// hurried reports whether w may be passed over: it has waited during an overload,
+// and has no more time than the call that began it. Other waiters are patient.
 func (q *Queue) hurried(w *Waiter, now time.Time) bool {
 	if !q.load.overloadedFor(w) {
 		return false
@@ -76,8 +76,8 @@ func (q *Queue) chooseUnderOverload(now time.Time) *Waiter {
 	return best
 }
 
-// A search describes the waiters ahead of the oldest patient one. A queue can
-// have thousands, so a handoff must not visit them all.
+// A search caches the run of hurried waiters at the front of the queue. There can
+// be thousands, so a handoff must not visit them all.
 type search struct {
 	newest  *Waiter       // nil if there are none
 	longest time.Duration // of their limits

@@ -28,10 +28,10 @@ type load struct {
 	grants  int       // to local calls in plain order, since the last strike
 	fence   int64     // the highest that Redis has reported for a holder
 
-	// limit is the greatest age at which a call has missed. The misses of
+	// limit is the age of the call that made the last strike. The misses of
 	// impatient calls say nothing about calls that can wait longer.
 	limit time.Duration
-	// patience is the greatest age at which one was canceled. It reveals a timeout
+	// patience is the age of the last one that was canceled. It reveals a timeout
 	// that no context states, such as that of an HTTP client.
 	patience time.Duration
 }
@@ -41,33 +41,29 @@ func (l *load) overloadedFor(w *Waiter) bool { return w.joined.Before(l.ends) }
 
 // missed records that w has run out of time.
 func (l *load) missed(w *Waiter, now time.Time) {
-	age := now.Sub(w.joined)
-	if !l.overloadedFor(w) {
-		l.strike(max(minPeriod, 2*age), now)
+	if l.overloadedFor(w) {
+		return
 	}
-	l.limit = max(l.limit, age)
-	if !w.expired(now) {
-		l.patience = max(l.patience, age)
-	}
-}
-
-// strike counts a miss in plain order for the given period. The strikes outlast
-// an overload, so one more is enough if the load has not changed. In a large
-// fleet, each process would otherwise take seconds to collect them again.
-func (l *load) strike(period time.Duration, now time.Time) {
 	if !now.Before(l.until) || l.grants >= calmGrants {
 		*l = load{fence: l.fence}
 	}
 	if l.stuck {
 		return
 	}
-	l.strikes, l.until, l.stuck, l.grants = l.strikes+1, now.Add(period), true, 0
+	l.strikes, l.stuck, l.grants, l.limit = l.strikes+1, true, 0, now.Sub(w.joined)
+	if !w.expired(now) {
+		l.patience = l.limit
+	}
+	period := max(minPeriod, 2*l.limit)
+	l.until = now.Add(period)
 	if l.strikes >= overloadStrikes {
+		// The strikes are kept for another period, so one more begins the next
+		// overload. A process of a large fleet would take seconds to get three.
 		l.ends, l.until = l.until, l.until.Add(period)
 	}
 }
 
-// longestLimit returns the longest limit that the misses speak for. Calls with
+// longestLimit returns the longest limit to which an overload applies. Calls with
 // the same timeout reach the queue with slightly different times left.
 func (l *load) longestLimit() time.Duration { return l.limit + l.limit/8 }
 
@@ -132,7 +128,7 @@ func (q *Queue) recordExit(w *Waiter, now time.Time) {
 			q.load.grants++
 		}
 		q.recordMove(now, now)
-	case timedOut && counts && (w == q.waiters.first || q.load.overloadedFor(w)):
+	case timedOut && counts && w == q.waiters.first:
 		q.load.missed(w, now)
 	}
 }

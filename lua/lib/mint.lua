@@ -7,7 +7,8 @@ local function fence_in(record)
   return record and #record <= 16 and string.find(record, '^%d+$') and tonumber(record) < 2^53 and record or nil
 end
 
--- Completes mint_fence, given the reply to its SET, if the time may not be the fence.
+-- The slow path of mint_fence. record is the reply to its SET, which has failed, or
+-- has replaced a fence that may be greater than the time.
 local function correct_fence(record, retention)
   local fence, recorded = now(), not failed(record)
   if not recorded then

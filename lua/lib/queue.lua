@@ -10,9 +10,9 @@
 -- prefix to keys but not to channels.
 --
 -- Format 1 is that of release 6e5f13f, and format 2 that of 2080a2c, whose
--- scripts read a shared ticket as exclusive. Later releases may mark the first
--- ticket with the score -2, or half a microsecond less. That keeps its rank, and
--- means nothing here.
+-- scripts read a shared ticket as exclusive. Releases 45d36f9 and e6c2439 may set
+-- the first ticket's score to -2, or lower it by 0.5. It stays first, so these
+-- scripts ignore that.
 
 -- include: errors
 

@@ -193,3 +193,26 @@ func TestPoolOfSetsKeepsPlainOrder(t *testing.T) {
 		pools["one process"].start(r, withSet).requireNormal(t, 10*time.Second)
 	})
 }
+
+// The impatient caller begins one overload after another. None of them may inherit
+// the limit of the calls that missed during the slow spell.
+func TestPoolRecoversBesideAnImpatientCaller(t *testing.T) {
+	t.Parallel()
+	for kind, call := range limitedCalls {
+		t.Run(kind, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, r *fakeRedis) {
+				p := pools["eight processes"].start(r, call)
+				var impatient sync.WaitGroup
+				t.Cleanup(impatient.Wait)
+				impatient.Go(func() {
+					for transport.Sleep(t.Context(), 400*time.Millisecond) {
+						_ = limitedCalls["WithWait"](t.Context(), p.lockers[0], 100*time.Millisecond, doNothing)
+					}
+				})
+				p.slowDown(5, 6*time.Second)
+				time.Sleep(15 * time.Second)
+				p.requireNormal(t, 12*time.Second)
+			})
+		})
+	}
+}
