@@ -169,6 +169,11 @@ func TestEveryLeaseStartsWhenItsRequestIsSent(t *testing.T) {
 
 		waiter := waitFor(t.Context(), lk, "a", ttl)
 		time.Sleep(5 * time.Second)
+		// Release between two checks. One that overlapped would set the lease anew.
+		for checks := r.Requests(opAcquire); r.Requests(opAcquire) == checks; {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(rtt)
 		sent = time.Now()
 		require.NoError(t, resumed.Release(t.Context()))
 		got := <-waiter
