@@ -33,7 +33,8 @@ import (
 // The exception is overload, when calls keep running out of time although the
 // lock keeps changing hands. A call with little time left may then be passed
 // over, for the sake of calls that can still use the lock. It still waits until
-// its limit. An overload ends by itself once the load fits again.
+// its limit. An overload ends after 10 seconds, or twice the calls' limit if that
+// is longer. It begins again only if calls still run out of time.
 //
 // A release hands the lock directly to the next waiter, and tells it through
 // pub/sub. The waiter also checks Redis when the holder's lease ends, and at
@@ -45,8 +46,8 @@ import (
 // Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
 // once. A first request that fails in transit is sent up to three times, not
 // counting those that meet a pooled connection which has been closed. Once
-// Acquire has seen the lock held, or its Cluster slot moving, it outlasts every
-// error that is not known to be final. That includes rejected credentials.
+// Acquire has seen the lock held, or its Cluster slot moving, it keeps waiting
+// through outages, rejected credentials and error replies that it does not know.
 //
 // An invalid name returns [ErrInvalidName] and a ttl below [MinTTL] returns
 // [ErrInvalidTTL], without contacting Redis. Every method caps ttl at 100

@@ -179,14 +179,3 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 		require.Empty(t, d.log.matching("refuses the subscription"))
 	})
 }
-
-// This is the client that docs/deployments.md advises.
-func Example_sentinel() {
-	client := redis.NewFailoverClient(&redis.FailoverOptions{
-		MasterName:    "primary",
-		SentinelAddrs: []string{"sentinel1:26379", "sentinel2:26379", "sentinel3:26379"},
-		ReadTimeout:   time.Second,
-	})
-	locker := redislock.New(client)
-	_, _ = locker.Check(context.Background())
-}

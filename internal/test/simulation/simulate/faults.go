@@ -99,10 +99,10 @@ var faults = []fault{
 	}},
 
 	{"the calls that an overload passes over renew it", "recovery,slow work,alone", []patch{
-		{"internal/waitq/overload.go", "if !l.overloadedFor(w) {", "if true {"},
+		{"internal/waitq/overload.go", "if l.overloadedFor(w) {", "if false {"},
 	}},
 	{"a few impatient calls cost a process its turn", "recovery,impatient,alone", []patch{
-		{"internal/waitq/overload.go", "w == q.waiters.first ||", "true ||"},
+		{"internal/waitq/overload.go", " && w == q.waiters.first", ""},
 		{"internal/waitq/order.go", "end.Sub(w.joined) <= q.load.longestLimit()", "true"},
 	}},
 	{"cleanup gives up while Redis answers with errors", "recovery,loading", []patch{
