@@ -15,8 +15,10 @@ local function waiter_at(rank)
   return redis.pcall('ZRANGE', KEYS[6], rank, rank)[1]
 end
 
+-- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function leave(text)
-  if text ~= '' then redis.pcall('ZREM', KEYS[6], text) end
+  local removed = text ~= '' and redis.pcall('ZREM', KEYS[6], text)
+  if failed(removed) and tonumber(redis.pcall('ZSCORE', KEYS[6], text)) then return refused('ZREM', removed) end
 end
 
 -- Moves a ticket to place, and returns the place. It returns nil if the ticket

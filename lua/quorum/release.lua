@@ -50,7 +50,9 @@ end
 
 local current = open_turn(grace_ms)
 if failed(current) then return refused('GET', current) end
-if contended then leave(ticket) end
+-- A ticket that stays would keep getting turns, so the caller must try again.
+local withdrawal_err = contended and leave(ticket)
+if withdrawal_err and not standing(current, token) then return withdrawal_err end
 
 local kept, reply
 if least then kept, reply = hold_name(current, token, granted, least) end

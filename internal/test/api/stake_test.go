@@ -214,21 +214,28 @@ func TestEndlessHangUpsAreAnOutage(t *testing.T) {
 
 // A cluster that is down may still serve reads, and refuse a script's writes.
 func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
+	onEachBackend(t, "writes", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		holder, err := newLocker().TryAcquire(t.Context(), "a", time.Hour)
+		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
+		lk := newLocker()
 		waiter := lineUp(ctx, lk)
-		r.OnCommand(func(cmd string, _ ...string) string {
-			if slices.Contains([]string{"SET", "DEL", "PEXPIRE", "ZADD", "ZREM", "ZPOPMIN"}, cmd) {
-				return unfamiliarReply
-			}
-			return ""
-		})
+		for _, r := range nodes {
+			r.OnCommand(func(cmd string, _ ...string) string {
+				if slices.Contains([]string{"SET", "DEL", "PEXPIRE", "ZADD", "ZREM", "ZPOPMIN"}, cmd) {
+					return unfamiliarReply
+				}
+				return ""
+			})
+			time.AfterFunc(3*time.Second, func() { r.OnCommand(nil) })
+		}
 		cancel()
 		require.Error(t, (<-waiter).err)
-		time.AfterFunc(3*time.Second, func() { r.OnCommand(nil) })
 		require.NoError(t, lk.Drain(t.Context()))
-		require.Zero(t, r.QueueLen("a"))
+		time.Sleep(3 * time.Second)
+		info, err := lk.Inspect(t.Context(), "a")
+		require.NoError(t, err)
+		require.Zero(t, info.Waiters)
 		require.NoError(t, holder.Release(t.Context()))
 		time.Sleep(time.Minute)
 	})
