@@ -50,6 +50,9 @@ func (p *plan) recovery(r rng) {
 	for i := range p.Processes {
 		p.Processes[i].TTL = ttl
 	}
+	if q := &p.Processes[r.IntN(len(p.Processes))]; q.Role != ticksRole {
+		q.Nagging = r.chance(0.3)
+	}
 	p.Length = p.calm() + calmLength + p.longestLimit()
 }
 
@@ -140,6 +143,10 @@ var disturbances = append(
 
 // costsLease reports whether f may leave a name taken until a lease ends.
 func (f fault) costsLease() bool { return f.Kind == faultKill || f.Kind == faultFailover }
+
+func (p *plan) nagging() bool {
+	return slices.ContainsFunc(p.Processes, func(q processPlan) bool { return q.Nagging })
+}
 
 func (p *plan) longestLimit() (d time.Duration) {
 	for _, q := range p.Processes {

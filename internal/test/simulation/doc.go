@@ -38,13 +38,15 @@
 //
 // A recovery world has worker pools and calls that arrive at a rate, in unequal
 // processes and with every kind of limit. Its load fits in plain order, although
-// a call may use up to 90% of its limit. Then come faults, slow sections,
-// impatient calls or a burst. The settling time is 15 s plus twice the longest
-// limit, and one lease more after a failover or the death of a process. In the
-// calm phase that follows:
+// a call may use up to 90% of its limit. Some worlds also have an impatient
+// caller, whose own calls may fail. Then come faults, slow sections, impatient
+// calls or a burst. The settling time is 15 s plus twice the longest limit, and
+// one lease more after a failover or the death of a process. In the calm phase
+// that follows:
 //
 //   - no call fails, and one without a limit waits no longer than the others;
-//   - waiters are served promptly and in plain order;
+//   - waiters are served promptly and in plain order, unless the world has an
+//     impatient caller or sets in mixed modes;
 //   - no name is taken for longer than a call lasts;
 //   - the library has no more goroutines than before.
 //

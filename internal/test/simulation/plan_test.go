@@ -51,6 +51,7 @@ type processPlan struct {
 	Modes   []mode        // replace the plan's, unless nil
 	Role    role          // in a recovery world
 	Limits  []limit       // likewise; each worker picks one
+	Nagging bool          // likewise; it also makes impatient calls from start to end
 }
 
 // A mode says how a lock is held. The zero mode is exclusive.
@@ -93,6 +94,9 @@ func (p *plan) tags() []string {
 	}
 	if p.Kind == recoveryWorld && len(p.Faults) == 1 {
 		tags = append(tags, "alone")
+	}
+	if p.nagging() {
+		tags = append(tags, "nagging")
 	}
 	for _, f := range p.Faults {
 		if !slices.Contains(tags, string(f.Kind)) {

@@ -67,6 +67,9 @@ func (p *process) run() {
 		w := p.newWorker(fmt.Sprint(p.id, ".", i))
 		wg.Go(func() { scenarios[p.world.plan.Kind].work(w) })
 	}
+	if p.plan.Nagging {
+		wg.Go(p.newWorker(p.id + ".nagging").runNagging)
+	}
 	wg.Wait()
 }
 

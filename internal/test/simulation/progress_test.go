@@ -39,11 +39,12 @@ func (p *plan) handoffLimit() time.Duration {
 
 // backToPlainOrder reports whether a recovery world must serve its waiters as a
 // hot world does. Sets in mixed modes have no order: one may find its second name
-// taken, and give back the first.
+// taken, and give back the first. Impatient calls change the order too, since
+// each leaves its place to a later call.
 func (w *world) backToPlainOrder() bool {
 	p := &w.plan
 	sets := slices.ContainsFunc(p.Processes, func(q processPlan) bool { return q.Role == setsRole })
-	return p.Kind == recoveryWorld && p.steady(w.age()) && !(sets && p.shares())
+	return p.Kind == recoveryWorld && p.steady(w.age()) && !(sets && p.shares()) && !p.nagging()
 }
 
 // checkIdle checks that waiters that fit are served promptly. It must run

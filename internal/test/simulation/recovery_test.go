@@ -118,6 +118,16 @@ func (w *world) addCalls(f *fault) {
 	}
 }
 
+// runNagging makes one impatient call after another. Its own failures are
+// expected, but they must not keep the other calls from recovering.
+func (w *worker) runNagging() {
+	kind := pick(w.rng, deadlineLimit, waitLimit, cancelOnly)
+	for sleep(w.ctx, 400*time.Millisecond) {
+		w.awaitThaw()
+		_, _ = w.limitedCall(w.steadyRequest(), kind, w.world.plan.shortestTurn(), 0)
+	}
+}
+
 // runTicks runs each tick until Once succeeds. It checks that a tick that has
 // finished is recorded if Redis is back within the lease.
 func (w *worker) runTicks() {

@@ -105,6 +105,9 @@ var faults = []fault{
 		{"internal/waitq/overload.go", " && w == q.waiters.first", ""},
 		{"internal/waitq/order.go", "end.Sub(w.joined) <= q.load.longestLimit()", "true"},
 	}},
+	{"an impatient caller keeps an overload going for patient calls", "recovery,nagging,slow work,alone", []patch{
+		{"internal/waitq/overload.go", "0, now.Sub(w.joined)", "0, max(l.limit, now.Sub(w.joined))"},
+	}},
 	{"cleanup gives up while Redis answers with errors", "recovery,loading", []patch{
 		{"internal/cleanup/cleaner.go", "cleared && !t.repeating", "!t.repeating"},
 	}},
