@@ -54,7 +54,7 @@ func (e *closedError) Unwrap() error { return e.error }
 // ClosedIn records in err how many idle connections client has, if err is a
 // hang-up. It returns any other error unchanged.
 func ClosedIn(client any, err error) error {
-	if !isHangUp(err) {
+	if !isHangUp(err) || !MaybeExecuted(err) { // only a new connection fails before the write
 		return err
 	}
 	idle := 1 // without statistics, one extra attempt makes four, as in go-redis

@@ -98,15 +98,15 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 	default:
 		process(ctx, s.client, cmds, nil)
 	}
-	for i, c := range batch {
-		cmds[i].err = s.explain(c, cmds[i].err)
+	for i := range cmds {
+		cmds[i].err = s.explain(cmds[i].err)
 	}
 	s.nameMissingPassword(ctx, cmds)
 	return cmds
 }
 
-// explain adds what the sender knows to err, the outcome of c.
-func (s *sender) explain(c *Call, err error) error {
+// explain adds what the sender knows to the error of a command.
+func (s *sender) explain(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -115,8 +115,7 @@ func (s *sender) explain(c *Call, err error) error {
 	case isRedirect(err):
 		return redirected(err)
 	}
-	_, primary := s.cluster.NodeFor(c.Request.Key())
-	return ClosedIn(primary, err)
+	return ClosedIn(s.cluster.topology, err) // after a redirect, any node may be the one
 }
 
 func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {
