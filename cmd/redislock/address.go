@@ -125,6 +125,14 @@ func parseAddress(text, bareScheme string) (address, error) {
 	case strings.HasPrefix(text, "/"):
 		return address{}, errors.New("a socket needs a scheme, as in unix:///run/redis.sock")
 	}
+	if host, port, err := net.SplitHostPort(text); err == nil && strings.Trim(port, "0123456789") == "" {
+		if host == "" {
+			return address{}, errors.New("it has no host: add one, as in localhost:6379")
+		}
+		if validHost(host) {
+			return address{}, errors.New("its port must be between 1 and 65535")
+		}
+	}
 	scheme, rest, found := strings.Cut(text, ":/")
 	if scheme = schemes[strings.ToLower(scheme)]; scheme == "" || !found {
 		return address{}, errors.New("it is not host:port, and its scheme is not redis://, rediss://, valkey://, valkeys:// or unix://")

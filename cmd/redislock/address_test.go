@@ -39,6 +39,8 @@ func TestBadAddressIsRejectedWithoutEcho(t *testing.T) {
 		` "" `:                           "empty",
 		"secret":                         "add the port",
 		"127.0.0.1":                      "add the port",
+		"127.0.0.1:99999":                "between 1 and 65535",
+		":7002":                          "no host",
 		"[::1]":                          "add the port",
 		"/run/secret.sock":               "unix://",
 		"redis:secret":                   "scheme",

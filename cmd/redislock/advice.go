@@ -63,6 +63,8 @@ var (
 	wrongPassword = regexp.MustCompile(`^(WRONGPASS|ERR (invalid password|Client sent AUTH|AUTH))`)
 	// A user who may not run these commands cannot set up a connection.
 	setupDenied = regexp.MustCompile(`^NOPERM.* '(select|client|readonly|cluster|sentinel)\b`)
+	wrongType   = regexp.MustCompile(`^WRONGTYPE`)
+	outOfMemory = regexp.MustCompile(`^OOM`)
 	readOnly    = regexp.MustCompile(`\bREADONLY\b`)
 )
 
@@ -101,7 +103,11 @@ func (s *servers) advise(err error) error {
 	case hasReply(err, noPassword):
 		return errors.New("a password is needed: set REDISCLI_AUTH, or put it in the URL")
 	case hasReply(err, wrongPassword):
-		return errors.New("check the user and password in the URL; if it has no password, check REDISCLI_AUTH")
+		return errors.New("check the user and password in the URL; if it has no password, check REDISCLI_AUTH or VALKEYCLI_AUTH")
+	case hasReply(err, wrongType):
+		return errors.New("another program uses this key: choose another name or -prefix")
+	case hasReply(err, outOfMemory):
+		return errors.New("the server is full: free memory there, or raise its maxmemory")
 	case strings.Contains(err.Error(), compareMasterName):
 		return nil
 	}

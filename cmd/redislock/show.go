@@ -165,7 +165,11 @@ func describeLock(info redislock.Info) string {
 			info.Name, holderName(info), formatLease(info))
 	}
 	text := fmt.Sprintf("%q is held by %s", info.Name, formatHolder(info))
-	if !info.Since.IsZero() {
+	switch {
+	case info.Since.IsZero():
+	case info.Shared: // the first holders may have left
+		text += ", and has been shared for " + formatAge(info, time.Now())
+	default:
 		text += ", for " + formatAge(info, time.Now()) + " so far"
 	}
 	switch {

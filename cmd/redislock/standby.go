@@ -30,7 +30,7 @@ func (r *runner) watchCredentials(parent context.Context) (_ context.Context, st
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := r.awaitRejection(watching); watching.Err() == nil {
-			giveUp(fmt.Errorf("the wait is given up, since the credentials have been rejected for %s: %w", &r.ttl, err))
+			giveUp(fmt.Errorf("gave up waiting, since the credentials have been rejected for %s: %w", &r.ttl, err))
 		}
 	})
 	return ctx, func() {
@@ -57,7 +57,7 @@ func (r *runner) awaitRejection(ctx context.Context) error {
 		case !isRejection(err):
 		case since.IsZero():
 			since = time.Now()
-			r.notices.addf("the credentials are rejected, and the wait is given up if that lasts for %s: %v",
+			r.notices.addf("the credentials are rejected; giving up in %s unless that changes: %v",
 				&r.ttl, r.servers.withLockName(err))
 		case time.Since(since) >= r.ttl.value:
 			return err
@@ -99,6 +99,9 @@ func (h outageHandler) Handle(_ context.Context, record slog.Record) error {
 	}
 	attrs := make(map[string]string)
 	for a := range record.Attrs {
+		if err, ok := a.Value.Any().(error); ok && isRejection(err) {
+			return nil // awaitRejection reports it
+		}
 		attrs[a.Key] = a.Value.String()
 	}
 	h.r.notices.addf("still waiting for %q, although Redis does not serve: %s",

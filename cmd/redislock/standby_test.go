@@ -194,7 +194,7 @@ func TestStandbyOutlastsRejectionByMinority(t *testing.T) {
 	checks := func() int { return strings.Count(taken.requests.String(), ":holders:fence:queue\n") }
 	before := checks()
 	require.Eventually(t, func() bool { return checks() > before+6 }, waitTimeout, pollInterval, "%s", &r.standby.stderr)
-	require.NotContains(t, r.standby.stderr.String(), "given up")
+	require.NotContains(t, r.standby.stderr.String(), "gave up")
 }
 
 // These cases depend on how a real server rejects a connection.
