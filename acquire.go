@@ -121,6 +121,7 @@ type acquisition struct {
 	source    waitq.Source    // origin of the grant that an attempt is confirming
 	gaveUp    bool            // ctx or waitLimit ended the wait
 	warned    bool            // an outage was logged
+	waitsLong bool            // the next attempt is followed by a log record
 }
 
 // newAcquisition validates the arguments and creates a token.

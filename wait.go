@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -84,7 +85,7 @@ func (a *acquisition) waitLoop(ctx, requestCtx context.Context) (*Lock, error) {
 			case <-lastCall:
 				a.lk.queues.LastCheck(&a.waiter)
 			case <-longWait:
-				a.logLongWait()
+				a.noteLongWait()
 			case <-requestCtx.Done():
 			case <-a.waitLimit.Done():
 			}
@@ -129,6 +130,9 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 	if outage != nil {
 		a.warned = true
 		a.lk.log.Warn("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
+	}
+	if a.waitsLong && lock == nil {
+		a.logLongWait()
 	}
 	if r.Revoked {
 		err = errRevokedUnseen
@@ -208,15 +212,21 @@ func isCallerError(err error) bool {
 		errors.As(err, new(*transport.PanicError)))
 }
 
-// logLongWait logs a long wait once per queue. It skips a wait that is about to
-// return an error, and an outage, which has its own warning.
-func (a *acquisition) logLongWait() {
+// noteLongWait arranges to log a long wait, once per queue. The lock may have
+// changed hands since the last check, so the record follows one more. It skips a
+// wait that is about to return an error, and an outage, which has its own warning.
+func (a *acquisition) noteLongWait() {
 	w := &a.waiter
 	contended, outage := a.lk.queues.LastReply(w)
 	expired := !w.Deadline.IsZero() && !time.Now().Before(w.Deadline)
-	if expired || !contended || outage != nil || !a.lk.queues.WaitsLong(w) {
-		return
+	if !expired && contended && outage == nil && a.lk.log.Enabled(slog.LevelInfo) && a.lk.queues.WaitsLong(w) {
+		a.waitsLong = true
+		a.lk.queues.Retry(w)
 	}
+}
+
+func (a *acquisition) logLongWait() {
+	a.waitsLong = false
 	args := []any{"key", a.Keys.Lock, "waited", waitq.LongWait}
 	if h := a.findHolder(); h != nil {
 		args = append(args, "holder", h.describe())

@@ -27,11 +27,16 @@ func NewLogger(logger *slog.Logger) *Logger {
 // Silent reports whether all records are discarded.
 func (l *Logger) Silent() bool { return l.logger.Handler() == slog.DiscardHandler }
 
+// Enabled reports whether the handler wants records of the given level.
+func (l *Logger) Enabled(level slog.Level) bool {
+	defer func() { _ = recover() }() // as in write
+	return l.logger.Enabled(context.Background(), level)
+}
+
 // Debug logs at slog.LevelDebug. It asks the handler first, so that records that
 // nobody wants take no room in the queue.
 func (l *Logger) Debug(message string, args ...any) {
-	defer func() { _ = recover() }() // as in write
-	if l.logger.Enabled(context.Background(), slog.LevelDebug) {
+	if l.Enabled(slog.LevelDebug) {
 		l.log(slog.LevelDebug, message, args)
 	}
 }
