@@ -26,7 +26,7 @@ func recommendedClients() (*redis.Client, *redis.ClusterClient, *redis.Client) {
 		DialTimeout:   time.Second,
 	})
 
-	// Under Sentinel, DialTimeout must stay above ReadTimeout. Its default is 5 s.
+	// Under Sentinel, keep DialTimeout (5 s by default) above ReadTimeout.
 	sentinel := redis.NewFailoverClient(&redis.FailoverOptions{
 		MasterName:    "primary",
 		SentinelAddrs: []string{"sentinel1:26379", "sentinel2:26379", "sentinel3:26379"},

@@ -52,16 +52,16 @@ func TestReadmeScheduledJob(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		ticks := make(chan string, 10)
-		bill := func(_ context.Context, tick time.Time) error {
+		rollUp := func(_ context.Context, tick time.Time) error {
 			ticks <- tick.UTC().Format("15:04")
 			return nil
 		}
 		runConcurrently(t, 3, func() error {
 			locker := redislock.New(r.Client())
 			hourly := schedule.CatchUp(schedule.Every(time.Hour), time.Hour)
-			err := schedule.Run(ctx, locker, "billing", hourly, 30*time.Second,
+			err := schedule.Run(ctx, locker, "rollup", hourly, 30*time.Second,
 				func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
-					return bill(ctx, tick)
+					return rollUp(ctx, tick)
 				})
 			if errors.Is(err, context.DeadlineExceeded) {
 				return nil
