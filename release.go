@@ -139,7 +139,6 @@ func (l *Lock) releaseInline(ctx context.Context, r *release) {
 // Attempts have no timeout besides the client's. Only the first reply can show
 // that the lock was lost, so it must not be discarded for being slow.
 func (l *Lock) releaseInBackground(ctx context.Context, r *release) (err error) {
-	transport.GrowStack()
 	ctx, err = context.WithoutCancel(ctx), transport.ErrGoexit
 	defer func() { l.completeRelease(ctx, r, err) }()
 	return transport.Retry(ctx, func(unbatched bool) (bool, error) { return l.attemptRelease(ctx, unbatched) })
