@@ -11,7 +11,8 @@ import (
 
 const (
 	// RepeatPeriod is how long a task repeats a release that has succeeded, in
-	// case an unanswered request runs late. It exceeds every default timeout of go-redis.
+	// case an unanswered request runs late. It exceeds every default timeout of
+	// go-redis.
 	RepeatPeriod = 15 * time.Second
 	// AttemptTimeout is how long an attempt may take before it is repeated.
 	AttemptTimeout = time.Second

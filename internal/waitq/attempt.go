@@ -88,6 +88,9 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 	}
 	w.unbatched, w.pool = false, transport.StalePool{}
 	q.roundTrip = now.Sub(r.Sent)
+	if g := w.grant; g != nil && g.Err == nil && !r.Acquired && g.Server < r.Server {
+		w.grant, w.urgent = nil, true // the lock was granted, and has been lost since
+	}
 	if r.HolderKnown {
 		q.recordHolder(Holder{At: now, Remaining: r.Left, Fence: r.Fence, Age: r.Age, Value: r.Value})
 	} else {

@@ -91,6 +91,29 @@ func TestGrantWaitsForAttemptInFlight(t *testing.T) {
 	}
 }
 
+// The grant is pushed and then broken, before the attempt in flight runs.
+func TestRefusalVoidsEarlierGrant(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		holder := r.acquire("a", time.Hour)
+		waiter := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
+		synctest.Wait()
+		arrive := r.Net.Delay(opAcquire) // its first check
+		time.Sleep(time.Second)
+		require.NoError(t, holder.Release(t.Context()))
+		_, err := r.locker().Break(t.Context(), "a")
+		require.NoError(t, err)
+		next := r.acquire("a", time.Hour)
+		time.Sleep(time.Millisecond)
+		arrive()
+		time.Sleep(time.Millisecond)
+		require.Empty(t, waiter)
+
+		require.NoError(t, next.Release(t.Context()))
+		require.NoError(t, servedNow(t, waiter).Release(t.Context()))
+		r.RequireFree("a")
+	})
+}
+
 // Redis has queued the ticket, but the waiter does not know.
 func TestReleaseReachesUnconfirmedTicket(t *testing.T) {
 	const replyTimeout = 5 * time.Second
