@@ -272,6 +272,10 @@ func (c *checker) leaving(h *hold) {
 	r := c.record(h.lock.Name())
 	c.note(r, h.id, "leaves", h.lock.Token(), "")
 	h.left, h.gone = time.Now(), r.votes(h.lock.Token()) == 0
+	// A shared lease ends on a whole millisecond, and its keys up to one later. A
+	// release in between finds the name still taken for its holder.
+	justEnded := func(n *node) bool { return time.Since(n.freed) < time.Millisecond }
+	h.gone = h.gone && !(h.Shared && slices.ContainsFunc(r.nodes, justEnded))
 	if c.trusted(h) {
 		h.until = h.lock.Until()
 	}

@@ -78,16 +78,22 @@ func (w *worker) steadyCall(r request, kind limit) {
 	if w.world.slowSpells.Load() > 0 {
 		length *= 5
 	}
-	served, err := w.limitedCall(r, kind, w.plan.Timeout, length)
+	timeout := w.plan.Timeout
+	if kind == cancelOnly && p.nagging() {
+		// Its timeout is hidden, so the library may take it for one of the impatient
+		// calls until it has waited twice as long as those.
+		timeout += 2 * p.shortestTurn()
+	}
+	served, err := w.limitedCall(r, kind, timeout, length)
 	now := w.world.age()
-	early := kind == noLimit || now-began < w.plan.Timeout
+	early := kind == noLimit || now-began < timeout
 	switch {
 	case w.killed():
 	case err != nil && (p.steady(now) || p.harmless()):
 		w.checker.report(busyName, "%s (%s) fails after %s although the load fits: %v", w.id, kind, now-began, err)
 	case !served && early && p.reachable(began, began+p.seeTime()):
 		w.checker.report(busyName, "%s (%s) gives up after only %s: %v", w.id, kind, now-began, err)
-	case now-max(began, p.calm()) > w.plan.Timeout+length+p.handoffLimit():
+	case now-max(began, p.calm()) > timeout+length+p.handoffLimit():
 		w.checker.report(busyName, "%s (%s) has waited %s for its turn", w.id, kind, now-began)
 	}
 }
