@@ -33,8 +33,8 @@ import (
 // The exception is overload, when calls keep running out of time although the
 // lock keeps changing hands. A call with little time left may then be passed
 // over, for the sake of calls that can still use the lock. It still waits until
-// its limit. An overload ends after 10 seconds, or twice the calls' limit if that
-// is longer. It begins again only if calls still run out of time.
+// its limit. An overload ends after 10 seconds, and begins again only if calls
+// still run out of time.
 //
 // A release hands the lock directly to the next waiter, and tells it through
 // pub/sub. The waiter also checks Redis when the holder's lease ends, and at

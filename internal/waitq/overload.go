@@ -10,8 +10,9 @@ const (
 	overloadStrikes = 3
 	// calmGrants is how many grants in a row cancel the strikes before them.
 	calmGrants = 10
-	// minPeriod is the least time for which a strike counts and an overload lasts.
-	minPeriod = 10 * time.Second
+	// overloadTime is how long an overload lasts, and the least time for which a
+	// strike counts.
+	overloadTime = 10 * time.Second
 )
 
 // load applies rule 2 to one name. The oldest call running out of time is a
@@ -54,12 +55,13 @@ func (l *load) missed(w *Waiter, now time.Time) {
 	if !w.expired(now) {
 		l.patience = l.limit
 	}
-	period := max(minPeriod, 2*l.limit)
-	l.until = now.Add(period)
+	memory := max(overloadTime, 2*l.limit)
+	l.until = now.Add(memory)
 	if l.strikes >= overloadStrikes {
-		// The strikes are kept for another period, so one more begins the next
-		// overload. A process of a large fleet would take seconds to get three.
-		l.ends, l.until = l.until, l.until.Add(period)
+		// The strikes outlast the overload, so one more begins the next. A process
+		// of a large fleet would take seconds to get three.
+		l.ends = now.Add(overloadTime)
+		l.until = l.ends.Add(memory)
 	}
 }
 
