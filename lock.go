@@ -381,10 +381,12 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 // repeated.
 func (l *Lock) checkHeld() error {
 	ended := l.cause()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	switch {
-	case errors.Is(ended, ErrDetached):
+	case errors.Is(l.term.Err(), ErrDetached): // read under l.mu, because Detach also sets l.release
 		return ErrDetached
-	case l.satisfies(func(l *Lock) bool { return l.release != nil }):
+	case l.release != nil:
 		return ErrReleased
 	case ended != nil:
 		return ErrNotHeld
