@@ -181,15 +181,19 @@ func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				for _, r := range nodes {
-					r.Net.Fail(opRelease, memnet.CutReply, 1)
+					defer r.Net.DelayReply(opRelease)()
 				}
 				released := make(chan error, 1)
 				go func() { released <- lock.Release(t.Context()) }()
 				synctest.Wait()
 				if next == "come and gone" || next == "still held" {
 					take(next == "still held", mode...)
+					synctest.Wait()
 				}
 				require.Empty(t, released, "the retry comes later")
+				for _, r := range nodes {
+					r.Net.Cut() // the reply is lost
+				}
 				require.NoError(t, <-released)
 				require.Empty(t, nodes[0].Logged(""))
 				time.Sleep(time.Minute)
