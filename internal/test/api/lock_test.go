@@ -644,6 +644,7 @@ func TestFenceRetentionIsNeverShorterThanTheLease(t *testing.T) {
 		require.NoError(t, err)
 		for range 100 {
 			time.Sleep(7 * time.Second)
+			synctest.Wait() // a renewal must not run between the two readings
 			require.GreaterOrEqual(t, r.TTL("{lock:a}:fence"), r.TTL("lock:a"))
 		}
 		require.NoError(t, lock.Release(t.Context()))
