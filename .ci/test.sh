@@ -48,13 +48,14 @@ step_test() {
 }
 
 # step_race yields the processor to the other steps. Its tests use virtual time,
-# so only the overall timeout limits a slow run. Under -race they use one thread
-# (see internal/test/onethread), so two processes take half of them each.
+# so only the overall timeout limits a slow run, and it allows for the extra
+# steps. Under -race the tests use one thread (see internal/test/onethread), so
+# two processes take half of them each.
 step_race() {
 	use_race_detector
 	nice go test -c -o "$tmp/api.test" ./internal/test/api
 	cd internal/test/api || return
-	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 nice "$tmp/api.test" -test.timeout=25m
+	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 nice "$tmp/api.test" -test.timeout=45m
 }
 
 step_unit() {
