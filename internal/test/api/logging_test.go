@@ -217,18 +217,20 @@ func TestLongWaitLogsWhoHoldsAndForHowLong(t *testing.T) {
 
 // The waiter is not told that the lock has gone to another process.
 func TestLongWaitLogsThePresentHolder(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		r.Log.Level = slog.LevelInfo
-		first := r.acquire("a", time.Hour, redislock.WithMetadata("first"))
-		second := waitFor(t.Context(), r.locker(), "a", time.Hour, redislock.WithMetadata("second"))
-		time.Sleep(time.Second)
-		waitFor(t.Context(), r.locker(), "a", time.Hour)
-		time.Sleep(8 * time.Second)
-		require.NoError(t, first.Release(t.Context()))
-		require.NoError(t, (<-second).err)
-		time.Sleep(3 * time.Second)
-		logged := r.Logged("for a long time")
-		require.Len(t, logged, 1)
-		require.Contains(t, logged[0], "held_by=second held_for=2s")
-	})
+	for range 10 { // checks are jittered, and one may see the new holder by chance
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			r.Log.Level = slog.LevelInfo
+			first := r.acquire("a", time.Hour, redislock.WithMetadata("first"))
+			second := waitFor(t.Context(), r.locker(), "a", time.Hour, redislock.WithMetadata("second"))
+			time.Sleep(time.Second)
+			waitFor(t.Context(), r.locker(), "a", time.Hour)
+			time.Sleep(8 * time.Second)
+			require.NoError(t, first.Release(t.Context()))
+			require.NoError(t, (<-second).err)
+			time.Sleep(3 * time.Second)
+			logged := r.Logged("for a long time")
+			require.Len(t, logged, 1)
+			require.Contains(t, logged[0], "held_by=second held_for=2s")
+		})
+	}
 }

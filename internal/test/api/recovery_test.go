@@ -218,12 +218,15 @@ func TestPoolRecoversBesideAnImpatientCaller(t *testing.T) {
 }
 
 func TestPoolWithLongLimitsRecoversInStatedTime(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		const limit = time.Minute
-		p := pool{processes: 1, workers: 12, section: 2 * time.Second, limit: limit}.start(r, limitedCalls["deadline"])
-		failed, _ := p.during(func() { p.slowDown(5, 3*limit) })
-		require.Positive(t, failed)
-		time.Sleep(10*time.Second + 2*limit)
-		p.requireNormal(t, 3*limit)
-	})
+	const limit = time.Minute
+	// The worst case is a spell that ends just as an overload begins.
+	for spell := 3 * limit; spell <= 6*limit; spell += limit / 6 {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			p := pool{processes: 1, workers: 12, section: 2 * time.Second, limit: limit}.start(r, limitedCalls["deadline"])
+			failed, _ := p.during(func() { p.slowDown(5, spell) })
+			require.Positive(t, failed)
+			time.Sleep(10*time.Second + 2*limit)
+			p.requireNormal(t, 3*limit)
+		})
+	}
 }

@@ -232,7 +232,6 @@ func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
 		cancel()
 		require.Error(t, (<-waiter).err)
 		require.NoError(t, lk.Drain(t.Context()))
-		time.Sleep(3 * time.Second)
 		info, err := lk.Inspect(t.Context(), "a")
 		require.NoError(t, err)
 		require.Zero(t, info.Waiters)
