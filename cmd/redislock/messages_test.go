@@ -77,6 +77,22 @@ func TestDescriptionsFitState(t *testing.T) {
 	}
 	require.Equal(t, `"a" is passing to a waiter`, describeLock(rolling))
 	require.Equal(t, "(passing to a waiter)", formatHolder(rolling))
+
+	shared := held
+	shared.Shared, shared.Since = true, time.Now().Add(-time.Hour)
+	require.Contains(t, describeLock(shared), "has been shared for", "its present holders may have come later")
+}
+
+func TestAdviceOnRefusedCommand(t *testing.T) {
+	t.Parallel()
+	foreign := startMock(t, nil)
+	foreign.HSet("lock:a", "field", "value")
+	full := redisserver.Start(t, redisserver.WithConfig("maxmemory", "1"))
+	for url, want := range map[string]string{foreign.Addr(): "choose another name", full.Addr(): "raise its maxmemory"} {
+		p := invoke(t, url, "run", "-try", "a", "--", "true")
+		require.NotZero(t, p.wait())
+		require.Contains(t, p.stderr.String(), want)
+	}
 }
 
 func TestShowListsEveryHolder(t *testing.T) {

@@ -194,7 +194,7 @@ func TestStandbyOutlastsRejectionByMinority(t *testing.T) {
 	checks := func() int { return strings.Count(taken.requests.String(), ":holders:fence:queue\n") }
 	before := checks()
 	require.Eventually(t, func() bool { return checks() > before+6 }, waitTimeout, pollInterval, "%s", &r.standby.stderr)
-	require.NotContains(t, r.standby.stderr.String(), "gave up")
+	require.NotRegexp(t, "giving up|gave up", r.standby.stderr.String())
 }
 
 // These cases depend on how a real server rejects a connection.
