@@ -48,9 +48,9 @@ step_test() {
 }
 
 # step_race yields the processor to the other steps. Its tests use virtual time,
-# so only the overall timeout limits a slow run, and it allows for the extra
-# steps. Under -race the tests use one thread (see internal/test/onethread), so
-# two processes take half of them each.
+# so only the overall timeout limits a slow run. That timeout is long because the
+# extra steps leave little processor time. Under -race the tests use one thread
+# (see internal/test/onethread), so two processes take half of them each.
 step_race() {
 	use_race_detector
 	nice go test -c -o "$tmp/api.test" ./internal/test/api
