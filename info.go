@@ -35,7 +35,8 @@ type Info struct {
 	Since time.Time
 
 	// Waiters is the number of Lockers in the queue. It includes those that
-	// died recently, but not those that poll.
+	// died recently, but not those that poll. A quorum reports the shortest
+	// queue among the servers that answered, which may lack a new waiter.
 	Waiters int
 	// Queue holds the metadata of the waiters in order, with "" for one that
 	// has none. It is limited to 100 entries and 64 KiB.

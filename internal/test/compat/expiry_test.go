@@ -36,11 +36,9 @@ func TestFleetServesMarkedTicketAfterExpiry(t *testing.T) {
 			server.Do(t, "DEL", "lock:"+lockName)
 			require.Error(t, finder.call("TryAcquire", "", nil))
 			for range waiters {
-				var info redislock.Info
-				require.EventuallyWithT(t, func(c *assert.CollectT) {
-					require.NoError(c, finder.call("Inspect", nil, &info))
-					require.Greater(c, info.TTL, time.Minute, "a full lease")
-				}, timeout, tick)
+				info := finder.await(func(c *assert.CollectT, info redislock.Info) {
+					assert.Greater(c, info.TTL, time.Minute, "a full lease")
+				})
 				next := granted[info.Metadata]()
 				require.Greater(t, next, fence)
 				waiters[info.Metadata].release(next)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -27,8 +28,13 @@ func TestFleetSharesReadLocks(t *testing.T) {
 		a, b, writer := start(from), start(to), start(from)
 		fenceA, fenceB := a.acquireBy("AcquireShared", ""), b.acquireBy("AcquireShared", "")
 		assert.Greater(t, fenceB, fenceA)
-		assert.Equal(t, 2, a.inspect().Holders)
-		assert.Equal(t, 2, b.inspect().Holders)
+		fresh, old := a, b
+		if to == current {
+			fresh, old = b, a
+		}
+		assert.Equal(t, 2, fresh.inspect().Holders)
+		// An old release counts on one node, which a reader may have yet to reach.
+		old.await(func(c *assert.CollectT, info redislock.Info) { assert.Equal(c, 2, info.Holders) })
 
 		granted := writer.enqueue("Acquire", "writer")
 		a.release(fenceA)
@@ -37,7 +43,7 @@ func TestFleetSharesReadLocks(t *testing.T) {
 		fence := granted()
 		assert.Greater(t, fence, fenceB)
 
-		grantB, grantA := b.enqueue("AcquireShared", ""), a.enqueue("AcquireShared", "")
+		grantB, grantA := b.enqueue("AcquireShared", "b"), a.enqueue("AcquireShared", "a")
 		writer.release(fence)
 		fenceA, fenceB = grantA(), grantB()
 		b.release(fenceB)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -180,12 +181,17 @@ func TestFleetServesWaiterOfFirstRelease(t *testing.T) {
 			server := redisserver.Start(t)
 			holder, old, behind := startWorker(t, current, server), startWorker(t, firstRelease, server), startWorker(t, current, server)
 			fence := holder.acquireBy(method, "")
-			grantOld, grantBehind := old.enqueue("Acquire", "old"), behind.enqueue(method, "behind")
+			// The first release cannot list the queue, as enqueue would have it do.
+			var oldFence int64
+			waitOld := old.send("Acquire", "old", &oldFence)
+			holder.await(func(c *assert.CollectT, info redislock.Info) { assert.Equal(c, 1, info.Waiters) })
+			grantBehind := behind.enqueue(method, "behind")
 
 			holder.release(fence)
 			info := holder.inspect()
 			require.Equal(t, "old", info.Metadata, "holder after the release")
-			require.Equal(t, info.Fence, grantOld())
+			require.NoError(t, waitOld())
+			require.Equal(t, info.Fence, oldFence)
 			// The old script drops the newer ticket, whose owner then retries.
 			old.release(info.Fence)
 			assert.Greater(t, grantBehind(), info.Fence)

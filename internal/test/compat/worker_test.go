@@ -78,16 +78,14 @@ func (w *worker) acquire(metadata string) (fence int64) {
 
 // enqueue calls an acquiring method and returns once the worker is in the
 // queue. The returned function waits for the fencing token.
+//
+// The metadata must differ from that of the other waiters. Counting them would
+// not do: a quorum's count drops when a node answers that has yet to get a ticket.
 func (w *worker) enqueue(method, metadata string) (granted func() int64) {
 	w.t.Helper()
-	ahead := w.inspect().Waiters
 	var fence int64
 	wait := w.send(method, metadata, &fence)
-	require.EventuallyWithT(w.t, func(c *assert.CollectT) {
-		var info redislock.Info
-		require.NoError(c, w.call("Inspect", nil, &info))
-		require.Equal(c, ahead+1, info.Waiters)
-	}, timeout, tick)
+	w.await(func(c *assert.CollectT, info redislock.Info) { assert.Contains(c, info.Queue, metadata) })
 	return func() int64 {
 		w.t.Helper()
 		require.NoError(w.t, wait())
@@ -104,6 +102,18 @@ func (w *worker) inspect() (info redislock.Info) {
 	w.t.Helper()
 	require.NoError(w.t, w.call("Inspect", nil, &info))
 	return info
+}
+
+// await inspects the lock until check accepts its state, and returns that state.
+func (w *worker) await(check func(*assert.CollectT, redislock.Info)) (last redislock.Info) {
+	w.t.Helper()
+	require.EventuallyWithT(w.t, func(c *assert.CollectT) {
+		var info redislock.Info
+		require.NoError(c, w.call("Inspect", nil, &info))
+		last = info
+		check(c, info)
+	}, timeout, tick)
+	return last
 }
 
 // via reports how the worker was granted an acquisition.

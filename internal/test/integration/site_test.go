@@ -1,8 +1,10 @@
 package integration_test
 
 import (
+	"crypto/rand"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -137,11 +139,15 @@ func (s *site) keys(t *testing.T) (keys []any) {
 
 // enqueue starts an Acquire and returns once Redis has queued it. The returned
 // function waits for the lock.
+//
+// It finds the ticket by its metadata. Counting the waiters would not do: a
+// quorum's count drops when a node answers that has yet to get a ticket.
 func enqueue(t *testing.T, lk *redislock.Locker, name string, opts ...redislock.AcquireOption) func() *redislock.Lock {
 	t.Helper()
-	ahead := inspect(t, lk, name).Waiters
+	label := rand.Text()
+	opts = append(slices.Clip(opts), redislock.WithMetadata(label))
 	wait := goCall(func() (*redislock.Lock, error) { return lk.Acquire(t.Context(), name, time.Minute, opts...) })
-	require.True(t, eventually(func() bool { return inspect(t, lk, name).Waiters > ahead }), "waiter did not queue")
+	require.True(t, eventually(func() bool { return slices.Contains(inspect(t, lk, name).Queue, label) }), "waiter did not queue")
 	return func() *redislock.Lock {
 		t.Helper()
 		lock, err := wait(t)
