@@ -2,10 +2,8 @@ package integration_test
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,7 +20,7 @@ import (
 func runCheck(t *testing.T, lk *redislock.Locker) (findings []redislock.Finding, err error) {
 	eventually(func() bool {
 		findings, err = lk.Check(t.Context())
-		return !strings.Contains(fmt.Sprint(findings, err), " Redis within ")
+		return !timedOut(findings, err)
 	})
 	return findings, err
 }

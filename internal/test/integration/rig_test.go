@@ -2,7 +2,9 @@ package integration_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -189,6 +191,15 @@ func eventually(condition func() bool) bool {
 		}
 	}
 }
+
+// timedOut reports whether the results of a call say that Redis was too slow. On
+// a busy machine, such a call proves nothing and should be repeated.
+func timedOut(results ...any) bool {
+	return strings.Contains(fmt.Sprint(results...), " Redis within ")
+}
+
+// errOf returns the error of a call.
+func errOf[T any](_ T, err error) error { return err }
 
 // slowPoller returns a Locker that relies on pushes.
 func (r *rig) slowPoller(t testing.TB, opts ...func(*redis.Options)) *redislock.Locker {

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -123,27 +124,40 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 		"NewFailoverClusterClient": d.ClusterClient(t, misnamed),
 	} {
 		t.Run(kind, func(t *testing.T) {
-			ctx, lk := t.Context(), redislock.New(client)
-			errs := make(map[string]error)
-			_, errs["Acquire"] = lk.Acquire(ctx, "a", time.Minute)
-			_, errs["AcquireAll"] = lk.AcquireAll(ctx, []string{"a", "b", "c"}, time.Minute)
-			_, errs["WithReplicas"] = redislock.New(client, redislock.WithReplicas(1, patience)).TryAcquire(ctx, "a", time.Minute)
-			_, errs["Resume"] = lk.Resume(ctx, "a", "token", time.Minute)
-			_, errs["Inspect"] = lk.Inspect(ctx, "a")
-			_, errs["Revoke"] = lk.Revoke(ctx, "a")
-			_, errs["Check"] = runCheck(t, lk)
-			for _, err := range lk.List(ctx, "") {
-				errs["List"] = err
+			ctx := t.Context()
+			for name, call := range map[string]func(*redislock.Locker) error{
+				"Acquire": func(lk *redislock.Locker) error { return errOf(lk.Acquire(ctx, "a", time.Minute)) },
+				"AcquireAll": func(lk *redislock.Locker) error {
+					return errOf(lk.AcquireAll(ctx, []string{"a", "b", "c"}, time.Minute))
+				},
+				"Resume":  func(lk *redislock.Locker) error { return errOf(lk.Resume(ctx, "a", "token", time.Minute)) },
+				"Inspect": func(lk *redislock.Locker) error { return errOf(lk.Inspect(ctx, "a")) },
+				"Revoke":  func(lk *redislock.Locker) error { return errOf(lk.Revoke(ctx, "a")) },
+				"Check":   func(lk *redislock.Locker) error { return errOf(lk.Check(ctx)) },
+				"List": func(lk *redislock.Locker) (err error) {
+					for _, err = range lk.List(ctx, "") {
+					}
+					return err
+				},
+				"WithReplicas": func(*redislock.Locker) error {
+					return errOf(redislock.New(client, redislock.WithReplicas(1, patience)).TryAcquire(ctx, "a", time.Minute))
+				},
+			} {
+				var lk *redislock.Locker
+				var err error
+				eventually(func() bool {
+					lk = redislock.New(client)
+					err = call(lk)
+					return !timedOut(err)
+				})
+				assert.ErrorContains(t, err, unknownMaster, name)
+				assert.NotErrorIs(t, err, redis.Nil, name)
+				assert.False(t, transport.MaybeExecuted(err), name)
+
+				bounded, cancel := context.WithTimeout(ctx, soon)
+				assert.NoError(t, lk.Drain(bounded), "%s sent nothing, so there is nothing to undo", name)
+				cancel()
 			}
-			require.Contains(t, errs, "List")
-			for call, err := range errs {
-				assert.ErrorContains(t, err, unknownMaster, call)
-				assert.NotErrorIs(t, err, redis.Nil, call)
-				assert.False(t, transport.MaybeExecuted(err), call)
-			}
-			bounded, cancel := context.WithTimeout(ctx, soon)
-			defer cancel()
-			assert.NoError(t, lk.Drain(bounded), "nothing was sent, so there is nothing to undo")
 		})
 	}
 
@@ -161,19 +175,30 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 		}
 		primary.Do(t, "CLIENT", "KILL", "TYPE", "normal")
 		primary.Do(t, "CLIENT", "KILL", "TYPE", "pubsub")
-		campaign := goCall(func() (any, error) {
-			return nil, leader.New(lk, "b", time.Minute).Run(ctx, func(context.Context, int64) error { cancel(); return nil })
-		})
-		for _, message := range []string{"Redis does not serve", "a campaign fails"} {
-			require.True(t, eventually(func() bool { return len(d.log.matching(message, unknownMaster)) > 0 }), "%q", d.log.matching())
-		}
+		require.True(t, eventually(func() bool { return len(d.log.matching("Redis does not serve", unknownMaster)) > 0 }), "%q", d.log.matching())
+
+		// A campaign logs only its first failure. If that is a timeout, start another.
+		var campaigns []func(testing.TB) (any, error)
+		require.True(t, eventually(func() bool {
+			failures := d.log.matching("a campaign fails")
+			if slices.ContainsFunc(failures, func(line string) bool { return strings.Contains(line, unknownMaster) }) {
+				return true
+			}
+			if len(failures) == len(campaigns) {
+				campaigns = append(campaigns, goCall(func() (any, error) {
+					return nil, leader.New(lk, "b", time.Minute).Run(ctx, func(context.Context, int64) error { cancel(); return nil })
+				}))
+			}
+			return false
+		}), "%q", d.log.matching())
 
 		host, port, _ := net.SplitHostPort(primary.Addr())
 		for _, s := range d.Sentinels() {
 			s.Do(t, "SENTINEL", "MONITOR", redisserver.PrimaryName, host, port, 2)
 		}
-		_, err := campaign(t)
-		require.ErrorIs(t, err, context.Canceled)
+		for _, campaign := range campaigns {
+			require.ErrorIs(t, errOf(campaign(t)), context.Canceled)
+		}
 		releaseEach(t, holder)
 		releaseEach(t, wait())
 		require.Empty(t, d.log.matching("refuses the subscription"))
