@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -308,6 +309,10 @@ func (c *clusterRig) readOnlyClients(t *testing.T) {
 		"RouteRandomly":  func(o *redis.ClusterOptions) { o.RouteRandomly = true },
 	} {
 		t.Run(kind, func(t *testing.T) {
+			if kind == "RouteByLatency" && raceEnabled() {
+				// It pings a new node from a goroutine while it is still setting the node up.
+				t.Skip("go-redis has a data race with this option")
+			}
 			before := commandCalls(t, c.Nodes()[3:], "eval", "evalsha", "eval_ro", "evalsha_ro")
 			a, b := c.lockerWith(c.Client(t, option), rarePolls), c.lockerWith(c.Client(t, option), rarePolls)
 			for i := range 9 {
@@ -329,6 +334,12 @@ func (c *clusterRig) readOnlyClients(t *testing.T) {
 			assert.Zero(t, commandCalls(t, c.Nodes()[3:], "eval", "evalsha", "eval_ro", "evalsha_ro")-before)
 		})
 	}
+}
+
+// raceEnabled reports whether the test binary was built with -race.
+func raceEnabled() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // countCalls sums the calls of the commands in an INFO commandstats reply.
