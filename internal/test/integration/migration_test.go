@@ -200,29 +200,28 @@ func (c *clusterRig) halfMigrated(t *testing.T) {
 	}
 }
 
-// A lossyClient drops the first n matching replies and then calls after.
+// A lossyClient drops the first n matching replies. It holds later matching
+// requests back until resume is closed.
 type lossyClient struct {
 	redislock.Client
-	match redisserver.Match
-	n     atomic.Int32
-	after func()
+	match  redisserver.Match
+	n      atomic.Int32
+	resume chan struct{}
 }
 
 func (c *lossyClient) Process(ctx context.Context, cmd redis.Cmder) error {
-	err := c.Client.Process(ctx, cmd)
 	var args []string
 	for _, arg := range cmd.Args() {
 		args = append(args, fmt.Sprint(arg))
 	}
 	if !c.match(args) {
-		return err
+		return c.Client.Process(ctx, cmd)
 	}
-	switch n := c.n.Add(-1); {
-	case n < 0:
-		return err
-	case n == 0:
-		c.after()
+	if c.n.Add(-1) < 0 {
+		<-c.resume
+		return c.Client.Process(ctx, cmd)
 	}
+	_ = c.Client.Process(ctx, cmd)
 	cmd.SetErr(io.ErrUnexpectedEOF)
 	return io.ErrUnexpectedEOF
 }
@@ -231,16 +230,19 @@ func (c *lossyClient) Process(ctx context.Context, cmd redis.Cmder) error {
 // migration finishes.
 func (c *clusterRig) cleanupDuringMigration(t *testing.T) {
 	ctx, name := t.Context(), "undone"
-	var m *redisserver.Migration
-	client := &lossyClient{Client: c.Client(t), match: redisserver.Command("evalsha", "eval"), after: func() {
-		assert.NotEmpty(t, c.value(name))
-		m = c.BeginMigration(t, keyOf(name), c.otherPrimaries(t, keyOf(name))[0])
-		m.MoveKeys(t, keyOf(name))
-	}}
+	releaseEach(t, hold(t, c.locker(t), name, time.Minute)) // load the scripts
+	client := &lossyClient{Client: c.Client(t), match: redisserver.Command("evalsha", "eval"), resume: make(chan struct{})}
 	client.n.Store(3)
+	resume := sync.OnceFunc(func() { close(client.resume) })
+	defer resume()
 	lk := c.lockerWith(client)
 	_, err := lk.TryAcquire(ctx, name, time.Minute)
 	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
+	require.NotEmpty(t, c.value(name))
+
+	m := c.BeginMigration(t, keyOf(name), c.otherPrimaries(t, keyOf(name))[0])
+	m.MoveKeys(t, keyOf(name))
+	resume()
 	c.awaitFree(t, name)
 	m.Finish(t)
 	require.NoError(t, hold(t, lk, name, time.Minute).Release(ctx))
