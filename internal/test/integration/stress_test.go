@@ -40,15 +40,18 @@ func newStress(t *testing.T, lockers []*redislock.Locker, names ...string) *stre
 	return &stress{t: t, lockers: lockers, names: names, alive: make(map[string][]*redislock.Lock), fence: make(map[string]int64)}
 }
 
-// run runs the workload for d, or longer if a busy machine completes too few
-// critical sections.
+// run runs the workload for d. A busy machine may complete too few critical
+// sections, because the calls use up each other's short deadlines. The workload
+// then goes on with ever fewer goroutines.
 func (s *stress) run(d time.Duration, goroutines int, disturb func(ctx context.Context)) {
 	const enough = 50
 	ctx, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
+	began := time.Now()
+	active := func() int { return max(goroutines>>(time.Since(began)/d), 2) }
 	time.AfterFunc(d, func() {
 		defer cancel()
-		assert.True(s.t, eventually(func() bool { return s.sections() > enough }), "there are too few sections")
+		assert.Eventually(s.t, func() bool { return s.sections() > enough }, 4*soon, tick, "there are too few sections")
 	})
 	seed := rand.Uint64()
 	s.t.Logf("seed %d", seed)
@@ -57,7 +60,7 @@ func (s *stress) run(d time.Duration, goroutines int, disturb func(ctx context.C
 		r := rand.New(rand.NewPCG(seed, uint64(i)))
 		lk := s.lockers[i%len(s.lockers)]
 		wg.Go(func() {
-			for ctx.Err() == nil {
+			for ctx.Err() == nil && i < active() {
 				s.once(ctx, r, lk)
 			}
 		})
