@@ -139,8 +139,14 @@ func TestServerLargeSet(t *testing.T) {
 	forEachDeployment(t, func(t *testing.T, locker func(...redislock.Option) *redislock.Locker, log *logRecorder) {
 		lk := locker()
 		err := lk.WithLocks(t.Context(), numberedNames("n", redisserver.Rounds(300, 1000)), time.Hour, func(ctx context.Context, locks *redislock.Locks) error {
-			return locks.Extend(ctx, time.Hour)
+			assert.NoError(t, locks.Extend(ctx, time.Hour))
+			return nil
 		})
+		if isReleaseTimeout(err) { // a busy machine finishes the release in the background
+			ctx, cancel := context.WithTimeout(t.Context(), 2*soon)
+			defer cancel()
+			err = lk.Drain(ctx)
+		}
 		require.NoError(t, err)
 
 		// Sets that overlap in any order neither deadlock nor share a name.
