@@ -71,6 +71,51 @@ func TestRedirectedBatchSurvivesLostReply(t *testing.T) {
 	})
 }
 
+// The client's topology is stale, so its requests reach the closed connections
+// only after a redirect. The pool of the node that it asks first says nothing
+// about their number.
+func TestRedirectedCallOutlastsClosedConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const idle = 10
+		p := newTwoPrimaries(t)
+		client := redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{oldAddr}, Dialer: p.dial, WriteBufferSize: fakeredis.WriteBufferSize, DisableIdentity: true,
+			PoolSize: fakeredis.PoolSize, MaintNotificationsConfig: fakeredis.ClientOptions(nil).MaintNotificationsConfig,
+			ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+				return []redis.ClusterSlot{
+					{Start: 0, End: 0, Nodes: []redis.ClusterNode{{Addr: newAddr}}},
+					{Start: 1, End: 16383, Nodes: []redis.ClusterNode{{Addr: oldAddr}}},
+				}, nil
+			},
+		})
+		defer client.Close()
+		p.old.FailWith(func(op string) string {
+			if op == opAcquire || op == opRelease {
+				return "MOVED 1 " + newAddr
+			}
+			return ""
+		})
+
+		target, err := client.MasterForKey(t.Context(), "{06S}") // in slot 0
+		require.NoError(t, err)
+		require.Equal(t, newAddr, target.Options().Addr)
+		var conns []*redis.Conn
+		for range idle {
+			conns = append(conns, target.Conn())
+			require.NoError(t, conns[len(conns)-1].Ping(t.Context()).Err())
+		}
+		for _, conn := range conns {
+			require.NoError(t, conn.Close())
+		}
+		p.new.Net.Forget()
+
+		lock, err := p.new.lockerOn(client).TryAcquire(t.Context(), "a", time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, lock.Token(), p.new.Value("lock:a"))
+		require.NoError(t, lock.Release(t.Context()))
+	})
+}
+
 // twoPrimaries is a pair of servers in which failOver moves all slots from old
 // to new.
 type twoPrimaries struct {
