@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -129,6 +130,7 @@ func requireGivesUp(t *testing.T, standby *process, want string) {
 	require.Contains(t, standby.stderr.String(), "the credentials have been rejected for")
 	require.Contains(t, standby.stderr.String(), want)
 	require.NotContains(t, standby.stderr.String(), "secret")
+	require.NotRegexp(t, "still waiting.*"+regexp.QuoteMeta(want), standby.stderr.String(), "the rejection is also reported as an outage")
 }
 
 func TestStandbyReadsRenewedCertificates(t *testing.T) {
