@@ -118,6 +118,12 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
+// requestFailed wraps err in an [Error]. If Redis refused the request because
+// of a wrong setup, such as a missing ACL rule, it adds the remedy.
+func (lk *Locker) requestFailed(op, key string, err error) error {
+	return &Error{Op: op, Key: key, Err: lk.deployment.Advise(err, key)}
+}
+
 // A notRunError matches ErrNotRun but keeps the message of its cause.
 type notRunError struct{ cause error }
 

@@ -30,7 +30,7 @@ func (lk *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 			return newInfo(r, name), nil
 		}
 	}
-	return Info{}, &Error{Op: opInspect, Key: keys.Lock, Err: err}
+	return Info{}, lk.requestFailed(opInspect, keys.Lock, err)
 }
 
 // MaxPattern is the maximum length in bytes of a [Locker.List] pattern that
@@ -101,7 +101,7 @@ func (lk *Locker) matchingNames(ctx context.Context, pattern string) iter.Seq2[[
 		compiled, seen := glob.Compile(pattern), make(map[string]bool)
 		for keys, err := range lk.backend.Scan(ctx, glob.Escape(lk.opts.prefix+literal)+"*") {
 			if err != nil {
-				yield(nil, err)
+				yield(nil, lk.deployment.Advise(err, ""))
 				return
 			}
 			var names []string
@@ -213,7 +213,7 @@ func (lk *Locker) remove(ctx context.Context, op, name string, script *transport
 		err = ErrNotHeld
 	}
 	if err != nil {
-		return Info{}, &Error{Op: op, Key: keys.Lock, Err: err}
+		return Info{}, lk.requestFailed(op, keys.Lock, err)
 	}
 	lk.promptHolders(keys.Lock, was.Value)
 	info := newInfo(was, name)

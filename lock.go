@@ -191,7 +191,7 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	r, err := l.lk.backend.Inspect(ctx, protocol.Inspection{Keys: &l.spec.Keys, Token: token})
 	switch {
 	case err != nil:
-		return 0, l.failed(opTTL, err)
+		return 0, l.requestFailed(opTTL, err)
 	case r.HeldBy(token):
 		return r.TTL(), nil
 	case r.RevokedFrom(token):
@@ -301,7 +301,7 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	}
 	if err := l.extend(ctx, min(ttl, protocol.MaxLease)); err != nil {
 		l.flushLog(ctx, err)
-		return l.failed(opExtend, err)
+		return l.requestFailed(opExtend, err)
 	}
 	if l.observed != nil {
 		l.observed.extended(ctx, l.term.Remaining())
@@ -463,4 +463,9 @@ func (l *Lock) flushLog(ctx context.Context, err error) {
 // failed wraps err in an [Error].
 func (l *Lock) failed(op string, err error) error {
 	return &Error{Op: op, Key: l.Key(), Err: err}
+}
+
+// requestFailed is like failed, for an error that may come from Redis.
+func (l *Lock) requestFailed(op string, err error) error {
+	return l.lk.requestFailed(op, l.Key(), err)
 }

@@ -142,7 +142,7 @@ func (ls *Locks) Extend(ctx context.Context, ttl time.Duration) error {
 	errs := extendAll(ctx, ls.locks, ttl)
 	for i, l := range ls.locks {
 		if errs[i] != nil {
-			errs[i] = l.failed(opExtend, errs[i])
+			errs[i] = l.requestFailed(opExtend, errs[i])
 		} else if l.observed != nil {
 			l.observed.extended(ctx, l.term.Remaining())
 		}

@@ -84,7 +84,7 @@ func (l *Lock) tickPending(ctx context.Context, tick protocol.Tick) (bool, error
 		err = ErrNotHeld
 	}
 	if err != nil {
-		return false, l.failed(opOnce, notRunError{fmt.Errorf("reading the last tick: %w", err)})
+		return false, l.requestFailed(opOnce, notRunError{fmt.Errorf("reading the last tick: %w", err)})
 	}
 	if last > tick {
 		l.warnOfFutureTick(ctx, time.UnixMilli(int64(last)))
@@ -129,7 +129,7 @@ func (l *Lock) recordTick(ctx context.Context, tick protocol.Tick) error {
 	if transport.IsContextError(err) { // callers take those for a clean shutdown
 		err = transport.NoReply(time.Since(began))
 	}
-	return l.failed(opOnce, fmt.Errorf("recording the tick: %w", err))
+	return l.requestFailed(opOnce, fmt.Errorf("recording the tick: %w", err))
 }
 
 // sendTick runs tick.lua and returns the record. Repeated and late requests are

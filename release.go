@@ -274,7 +274,7 @@ func (l *Lock) awaitRelease(ctx context.Context, r *release, budget *deadline.Bu
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r.err != nil {
-		return l.failed(opRelease, r.err)
+		return l.requestFailed(opRelease, r.err)
 	}
 	r.err = ErrReleased // only one caller succeeds
 	return nil

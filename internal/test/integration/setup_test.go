@@ -18,7 +18,8 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// These tests check that a wrong setup is named, by Acquire and by Check alike.
+// These tests check that a wrong setup is named, by Check and by the call that
+// fails.
 
 // advisedRules returns the ACL rules that err asks for.
 func advisedRules(t *testing.T, err error) []string {
@@ -66,6 +67,63 @@ func TestServerACLAdviceOfFirstAcquireSuffices(t *testing.T) {
 			case "cluster":
 				expect("app:", "a", "~* +@all -cluster", "+cluster|slots +cluster|shards")
 			}
+		})
+	}
+}
+
+// The lock is taken with the documented ACL, and then one rule is withdrawn.
+func TestServerEveryCallNamesTheMissingRule(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"single", "cluster", "quorum"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			ctx, s := t.Context(), startSite(t, kind)
+			lk := s.locker(t)
+			var (
+				lock *redislock.Lock
+				set  *redislock.Locks
+			)
+			errorOf := func(_ any, err error) error { return err }
+			list := func() (err error) {
+				for _, err = range lk.List(ctx, "") {
+				}
+				return err
+			}
+			for i, tt := range []struct {
+				name, deny, want string
+				call             func() error
+			}{
+				{"Inspect", "-@scripting", "+eval +evalsha", func() error { return errorOf(lk.Inspect(ctx, lock.Name())) }},
+				{"List, scanning", "-scan", "+scan", list},
+				{"List, inspecting", "-@scripting", "+eval +evalsha", list},
+				{"Revoke", "resetkeys", "~lock:* ~{lock:*", func() error { return errorOf(lk.Revoke(ctx, lock.Name())) }},
+				{"Break", "-del", "+del", func() error { return errorOf(lk.Break(ctx, lock.Name())) }},
+				{"TTL", "-pttl", "+pttl", func() error { return errorOf(lock.TTL(ctx)) }},
+				{"Extend", "-pexpire", "+pexpire", func() error { return lock.Extend(ctx, time.Hour) }},
+				{"Locks.Extend", "-pexpire", "+pexpire", func() error { return set.Extend(ctx, time.Hour) }},
+				{"Release", "-del", "+del", func() error { return lock.Release(ctx) }},
+			} {
+				s.setUser(t, "app", documentedACL(t)...)
+				var err error
+				set, err = lk.AcquireAll(ctx, []string{fmt.Sprint("a", i), fmt.Sprint("b", i)}, time.Hour)
+				require.NoError(t, err)
+				lock, err = lk.Acquire(ctx, fmt.Sprint("c", i), time.Hour)
+				require.NoError(t, err)
+
+				s.setUser(t, "app", append(documentedACL(t), tt.deny)...)
+				err = tt.call()
+				require.ErrorAs(t, err, new(redis.Error), tt.name)
+				advice := "; add to the user's ACL: " + tt.want
+				assert.ErrorContains(t, err, advice, tt.name)
+				assert.NotContains(t, err.Error(), advice+advice, tt.name)
+			}
+
+			s.setUser(t, "app", documentedACL(t)...)
+			_, err := lk.Once(ctx, "job", time.Now(), time.Hour, func(context.Context, *redislock.Lock) error {
+				s.setUser(t, "app", append(documentedACL(t), "-set")...)
+				return nil
+			})
+			assert.Regexp(t, `recording the tick: .*; add to the user's ACL: \+set`, err)
 		})
 	}
 }
