@@ -39,7 +39,7 @@
 // lease. The protected resource can reject its writes by checking [Lock.Fence].
 //
 // A lock does not survive data loss on its primary, as in a failover, an
-// eviction or a restart without persistence. There can then be two holders
+// eviction or a restart that loses recent writes. There can then be two holders
 // until the first one's next request. [Locker.Check] reports risky settings.
 //
 // Locks are not reentrant. Pass the [Lock] down instead.

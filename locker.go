@@ -128,7 +128,7 @@ func New(client Client, opts ...Option) *Locker {
 //     retakes servers that have lost it. A lost majority is never restored.
 //   - [WithShared] is supported, and [WithLimit] is not.
 //
-// A server that forgets a lock, through a restart without persistence, eviction
+// A server that forgets a lock, through a restart that loses writes, eviction
 // or FLUSHALL, can grant it again. If the holder had a bare majority, there are
 // then two holders until its next renewal. To prevent that, fsync every write or
 // delay restarts by the longest TTL. Fences grow as long as each server keeps its
