@@ -26,10 +26,13 @@ import (
 // that has failed; it leaves the tick to the others.
 //
 // A host handles one tick at a time. It waits for the lock, or for Redis to
-// recover, until the next tick is due. [redislock.WithWait] shortens the wait
-// for a held lock. After a delay, the host goes on with the newest tick that is
-// due and drops the older ones. A running job is never interrupted for being
-// late; [redislock.WithMaxHold] limits one that hangs.
+// recover, until the next tick is due. After a delay, the host goes on with the
+// newest tick that is due and drops the older ones. A running job is never
+// interrupted for being late; [redislock.WithMaxHold] limits one that hangs.
+//
+// [redislock.WithWait] shortens the wait for a held lock, and a host that has
+// stopped waiting does not take the tick over. A WithWait among the Locker's
+// defaults counts too. To override it, pass one as long as the period.
 //
 // Failed jobs, outages, and ticks that are dropped or caught up on go to the
 // Locker's logger, and Run carries on. It stops at an error that waiting cannot

@@ -36,6 +36,7 @@ type fleet struct {
 	schedule Schedule
 	first    jobFunc // if set, it replaces the job in the first run
 	password string
+	defaults []redislock.AcquireOption
 
 	mu   sync.Mutex
 	runs []string // "tick@start", both relative to began
@@ -61,7 +62,7 @@ func (f *fleet) start(skew time.Duration, opts ...redislock.AcquireOption) *host
 	h.skew.Store(int64(skew))
 	client := f.Connect(func(o *redis.Options) { o.Password = f.password })
 	r := runner{
-		locker: redislock.New(client, redislock.WithLogger(slog.New(f.Log))),
+		locker: redislock.New(client, redislock.WithLogger(slog.New(f.Log)), redislock.WithDefaults(f.defaults...)),
 		name:   "a", schedule: f.schedule, ttl: ttl, job: f.job, opts: opts,
 		clock: func() time.Time { return time.Now().Add(time.Duration(h.skew.Load())) },
 	}
@@ -180,6 +181,29 @@ func TestStaleTickIsNotTakenOver(t *testing.T) {
 		f.start(0)
 		require.Equal(t, []string{"1m0s@1m0s", "3m0s@3m30s", "4m0s@4m0s"}, f.runsAt(4*period))
 	})
+}
+
+func TestLongWaitOverridesDefaultWait(t *testing.T) {
+	for name, c := range map[string]struct {
+		option redislock.AcquireOption
+		want   []string
+	}{
+		"default":    {nil, []string{"1m0s@1m0s"}},
+		"overridden": {redislock.WithWait(period), []string{"1m0s@1m0s", "1m0s@1m20s"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				f.defaults, f.first = []redislock.AcquireOption{redislock.WithWait(time.Second)}, takes(period/2)
+				old := f.start(0, c.option)
+				f.runsAt(period + time.Second)
+				f.schedule = CatchUp(f.schedule, period)
+				f.start(0, c.option)
+				f.runsAt(period + 20*time.Second)
+				old.stop()
+				require.Equal(t, c.want, f.runsAt(2*period-time.Second))
+			})
+		})
+	}
 }
 
 func TestWithWaitForgoesTakeover(t *testing.T) {
