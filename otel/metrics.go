@@ -142,13 +142,14 @@ func (m *metrics) attrs(e redislock.Event, extra attribute.KeyValue) metric.Meas
 	return set
 }
 
-// initCounters creates the series that alerts depend on when the first lock is
+// initCounters creates the series of rare events when the first lock is
 // acquired. Prometheus misses the first increase of a series that starts at 1,
 // and a comparison with a missing series is never true.
 func (m *metrics) initCounters(e redislock.Event) {
 	ctx := context.Background()
 	e.Kind = 0 // or attrs would call back
 	m.acquired.Add(ctx, 0, m.attrs(e, viaKey.String(redislock.ViaPush.String())))
+	m.undone.Add(ctx, 0, m.attrs(e, attribute.KeyValue{}))
 	m.renewals.Add(ctx, 0, m.attrs(e, outcomeKey.String("failed")))
 	m.acquisitions.Add(ctx, 0, m.attrs(e, outcomeKey.String("error")))
 	m.acquisitions.Add(ctx, 0, m.attrs(e, outcomeKey.String("timeout")))

@@ -63,6 +63,7 @@ func TestMetrics(t *testing.T) {
 			"redislock.locks.ended{redislock.reason=released} 1",
 			"redislock.locks.ended{redislock.reason=revoked} 0",
 			"redislock.locks.held{} 0",
+			"redislock.locks.undone{} 0",
 			"redislock.renewals{redislock.outcome=failed} 0",
 			"redislock.renewals{redislock.outcome=renewed} 1",
 			"redislock.wait{} 2 10",
