@@ -31,6 +31,8 @@ const releaseGrace = 25 * time.Millisecond
 // Redis shows only the last fence and the present holders, so a loss goes
 // unreported in these cases:
 //   - Nobody has acquired the name since, or its fence record is gone.
+//   - The other holder came so shortly before the first request that the order
+//     is in doubt: within about a round trip and a millisecond.
 //   - The name is acquired again between the two requests, as a busy one is.
 //     A reader that only joins the present shared holders does not count.
 //   - The lock is shared, and the name is free again or still has the group of

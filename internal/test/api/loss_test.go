@@ -88,7 +88,9 @@ func TestFailedRequestDoesNotHideSecondHolder(t *testing.T) {
 				if c.gone {
 					require.NoError(t, second.Release(ctx))
 				}
-				time.Sleep(time.Millisecond)
+				// A reply whose time happens to be a whole millisecond may come from a
+				// coarse clock, and then shows nothing of the last millisecond.
+				time.Sleep(2 * time.Millisecond)
 				for _, r := range nodes {
 					r.Net.Fail(opRelease, memnet.CutRequest, 1)
 				}
