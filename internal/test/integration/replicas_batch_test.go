@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -125,6 +126,7 @@ func TestServerClusterReplicasAcknowledgeBatch(t *testing.T) {
 	ctx := t.Context()
 	lk := c.locker(t, redislock.WithReplicas(1, patience))
 	moved := "moved"
+	migrating := regexp.MustCompile(`TRYAGAIN|the slot has moved`) // every attempt met the migration
 	moving, stop := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	all.Go(func() {
@@ -141,8 +143,11 @@ func TestServerClusterReplicasAcknowledgeBatch(t *testing.T) {
 					name = moved
 				}
 				lock, err := lk.TryAcquire(ctx, name, time.Minute)
-				if name == moved && err != nil && strings.Contains(err.Error(), "TRYAGAIN") {
-					continue // the keys stayed split for all three attempts
+				if name == moved && err != nil && migrating.MatchString(err.Error()) {
+					// An attempt may have been granted before the slot began to move. Until
+					// the cleanup has released that lock, the next round would be refused.
+					assert.NoError(t, lk.Drain(ctx))
+					continue
 				}
 				if assert.NoError(t, err, name) {
 					assert.NoError(t, lock.Release(ctx), name)
