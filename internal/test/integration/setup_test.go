@@ -124,6 +124,13 @@ func TestServerEveryCallNamesTheMissingRule(t *testing.T) {
 				return nil
 			})
 			assert.Regexp(t, `recording the tick: .*; add to the user's ACL: \+set`, err)
+
+			if s.quorum {
+				return // its acquisitions need GET, and would fail before the read
+			}
+			s.setUser(t, "app", append(documentedACL(t), "-get")...)
+			_, err = lk.Once(ctx, "other job", time.Now(), time.Hour, func(context.Context, *redislock.Lock) error { return nil })
+			assert.Regexp(t, `reading the last tick: [^"]*; add to the user's ACL: \+get`, err)
 		})
 	}
 }
