@@ -465,7 +465,8 @@ func (l *Lock) failed(op string, err error) error {
 	return &Error{Op: op, Key: l.Key(), Err: err}
 }
 
-// requestFailed is like failed, for an error that may come from Redis.
+// requestFailed is like failed, but adds the remedy if Redis has refused a
+// request. failed does not look for one, since every release calls it.
 func (l *Lock) requestFailed(op string, err error) error {
 	return l.lk.requestFailed(op, l.Key(), err)
 }

@@ -32,7 +32,8 @@ import (
 //
 // [redislock.WithWait] shortens the wait for a held lock, and a host that has
 // stopped waiting does not take the tick over. A WithWait among the Locker's
-// defaults counts too. To override it, pass one as long as the period.
+// defaults counts too. To override it, pass a WithWait that covers the longest
+// time between two ticks.
 //
 // Failed jobs, outages, and ticks that are dropped or caught up on go to the
 // Locker's logger, and Run carries on. It stops at an error that waiting cannot
