@@ -2,7 +2,6 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/google/uuid"
@@ -10,6 +9,7 @@ import (
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
@@ -90,7 +90,7 @@ func (lk *Locker) acquire(ctx context.Context, name string, ttl time.Duration, o
 		return a.try(ctx)
 	}
 	lock, err := a.wait(ctx)
-	if !errors.Is(err, errRevokedUnseen) {
+	if !own.Is(err, errRevokedUnseen) {
 		return a.finish(ctx, lock, err)
 	}
 	if a.waitLimit != nil {
@@ -219,7 +219,7 @@ func (a *acquisition) finish(ctx context.Context, lock *Lock, err error) (*Lock,
 	}
 	failedAt := time.Now()
 	a.claim.Undo(ctx, cleanup.CallerLeft)
-	if a.warned || errors.As(err, new(*transport.PanicError)) {
+	if a.warned || own.As(err, new(*transport.PanicError)) {
 		a.lk.log.Wait(ctx)
 	}
 	if a.gaveUp || ctx.Err() != nil {
@@ -256,14 +256,14 @@ func (a *acquisition) awaitWithdrawal(since time.Time) {
 
 // failed wraps err in an [Error].
 func (a *acquisition) failed(err error) error {
-	if !errors.Is(err, ErrNotAcquired) {
+	if !own.Is(err, ErrNotAcquired) {
 		err = a.lk.deployment.Advise(err, a.Keys.Lock)
 	}
 	e := &Error{Op: opAcquire, Key: a.Keys.Lock, Err: err}
 	if a.resumes {
 		e.Op = opResume
 	}
-	if a.blocker != nil && errors.Is(err, ErrNotAcquired) {
+	if a.blocker != nil && own.Is(err, ErrNotAcquired) {
 		e.Holder, e.Err = a.blocker.info(), refusedError{err, a.blocker.describe()}
 	}
 	if a.opts.runsFn {

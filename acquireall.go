@@ -10,6 +10,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
@@ -270,7 +271,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		case e.lock != nil:
 			s.hold(i)
 			continue
-		case errors.Is(e.err, ErrNotAcquired):
+		case own.Is(e.err, ErrNotAcquired):
 			s.refusal = e.err
 		case overtime && ctx.Err() != nil && s.refusal != nil:
 			err = s.refusal // report contention, not an outage
@@ -351,7 +352,7 @@ func (s *setAcquisition) acquireOne(ctx context.Context, e *setEntry) error {
 		opts := s.opts
 		opts.wait = max(0, opts.wait-time.Since(s.start))
 		e.lock, e.err = s.lk.acquire(ctx, e.name(), s.ttl, opts)
-		if e.err == nil || errors.Is(e.err, ErrNotAcquired) || !s.outlasts(e.err) || ctx.Err() != nil || s.waitExpired() {
+		if e.err == nil || own.Is(e.err, ErrNotAcquired) || !s.outlasts(e.err) || ctx.Err() != nil || s.waitExpired() {
 			return e.err
 		}
 		if !transport.Sleep(ctx, backoff.Next()) {
@@ -375,7 +376,7 @@ func (e *setEntry) giveUp(ctx context.Context) error {
 	switch {
 	case !transport.IsContextError(transport.ContextError(ctx)), transport.IsContextError(e.err):
 		return e.err
-	case errors.Is(e.err, ErrNotAcquired):
+	case own.Is(e.err, ErrNotAcquired):
 		return e.failed(fmt.Errorf("%w: %w", ErrNotAcquired, transport.ContextError(ctx)))
 	}
 	return e.failed(endedInOutage(ctx, errors.Unwrap(e.err)))
@@ -476,7 +477,7 @@ func (s *setAcquisition) emitAcquired(ctx context.Context) {
 // emitRefused reports the name that made the call fail.
 func (s *setAcquisition) emitRefused(ctx context.Context, err error) {
 	var failure *Error
-	if s.lk.opts.observer != nil && errors.As(err, &failure) {
+	if s.lk.opts.observer != nil && own.As(err, &failure) {
 		o := s.lk.opts.observer.observe(ctx, strings.TrimPrefix(failure.Key, s.lk.opts.prefix), failure.Key)
 		o.began, o.base.Shared = s.start, s.opts.shared
 		o.refused(ctx, "", err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -159,11 +160,11 @@ var (
 )
 
 func isRevoked(err error) bool {
-	if !errors.Is(err, ErrLost) { // avoid the allocation for errors.As
-		return errors.Is(err, errRevoked)
-	}
 	var lost *lossError
-	return errors.As(err, &lost) && lost.revoked
+	if own.As(err, &lost) {
+		return lost.revoked
+	}
+	return own.Is(err, errRevoked)
 }
 
 // A lostNotHeldError reports a loss and the empty release that followed it in
@@ -177,11 +178,8 @@ func (e *lostNotHeldError) Unwrap() []error { return []error{e.lost, ErrNotHeld}
 
 // joinLoss joins the cause of a loss with the error of the release.
 func joinLoss(lost, released error) error {
-	if lost == nil || released == nil { // avoid the allocation for errors.As
-		return join(lost, released)
-	}
 	var l, r *Error
-	if errors.As(lost, &l) && errors.As(released, &r) && isOnly(released, r) && l.Key == r.Key && errors.Is(r, ErrNotHeld) {
+	if own.As(lost, &l) && own.As(released, &r) && isOnly(released, r) && l.Key == r.Key && own.Is(r, ErrNotHeld) {
 		return &Error{Op: l.Op, Key: l.Key, Err: &lostNotHeldError{l}}
 	}
 	return join(lost, released)
@@ -189,7 +187,7 @@ func joinLoss(lost, released error) error {
 
 // isOnly reports whether err matches cause and adds nothing to its message.
 func isOnly(err, cause error) bool {
-	return err != nil && cause != nil && errors.Is(err, cause) && err.Error() == cause.Error()
+	return err != nil && cause != nil && own.Is(err, cause) && err.Error() == cause.Error()
 }
 
 // A joinError is like the result of errors.Join, but stays on one line.

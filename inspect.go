@@ -12,6 +12,7 @@ import (
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/glob"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/redlock"
 	"github.com/redislock/redislock/internal/transport"
@@ -145,11 +146,11 @@ func (lk *Locker) inspectAll(ctx context.Context, names []string) ([]Info, error
 // key is another name's fence record or has the wrong type, or no majority of a
 // quorum is known to hold it.
 func isUnlisted(err error) bool {
-	if errors.Is(err, ErrInvalidName) {
+	if own.Is(err, ErrInvalidName) {
 		return true
 	}
 	var undecided *redlock.Error
-	return transport.HasState(err, "WRONGTYPE") || errors.As(err, &undecided) && undecided.Heard()
+	return transport.HasState(err, "WRONGTYPE") || own.As(err, &undecided) && undecided.Heard()
 }
 
 // Revoke takes the named lock from its holder, or from all its shared holders,

@@ -1,10 +1,10 @@
 package redislock
 
 import (
-	"errors"
 	"time"
 
 	"github.com/redislock/redislock/internal/cleanup"
+	"github.com/redislock/redislock/internal/own"
 )
 
 // A state is the place of a handle in its life cycle. Only [Lock.move] changes
@@ -52,7 +52,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		if moved = l.term.End(cause); !moved {
 			break
 		}
-		if errors.Is(err, errReleasedByOther) { // deliberate, so no warning
+		if own.Is(err, errReleasedByOther) { // deliberate, so no warning
 			event, l.lossLogged = EventReleased, true
 		} else if isRevoked(err) {
 			event = EventRevoked
@@ -81,7 +81,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 	case on == onResult:
 		l.release.err, moved = err, true
 		switch {
-		case err == nil, errors.Is(err, ErrNotHeld):
+		case err == nil, own.Is(err, ErrNotHeld):
 			l.state = stateEnded
 		case l.ownerless, !l.unanswered.at.IsZero():
 			l.state = stateUnconfirmed
@@ -194,14 +194,14 @@ func (l *Lock) reportRelease(err error) {
 		loss = l.failed(opHold, errLostRevoked)
 		l.observed.ended(EventRevoked, loss)
 		l.logLoss("redislock: lock lost", loss)
-	case errors.Is(err, ErrNotHeld):
+	case own.Is(err, ErrNotHeld):
 		loss = l.failed(opHold, errNothingToRelease)
 		l.observed.ended(EventNotHeld, l.failed(opRelease, err))
 		l.logLoss("redislock: nothing to release; the work may have run twice", err)
 	default:
 		l.observed.ended(EventReleased, l.failed(opRelease, err))
 	}
-	if loss != nil && errors.Is(cause, ErrReleased) {
+	if loss != nil && own.Is(cause, ErrReleased) {
 		_ = l.report(loss) // it predates the release
 	}
 }

@@ -2,7 +2,6 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
@@ -183,7 +183,7 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 		return 0, l.failed(opTTL, errNoLock)
 	}
 	for _, ended := range []error{ErrReleased, ErrDetached} {
-		if errors.Is(l.cause(), ended) {
+		if own.Is(l.cause(), ended) {
 			return 0, l.failed(opTTL, ended)
 		}
 	}
@@ -384,7 +384,7 @@ func (l *Lock) checkHeld() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case errors.Is(l.term.Err(), ErrDetached): // read under l.mu, because Detach also sets l.release
+	case own.Is(l.term.Err(), ErrDetached): // read under l.mu, because Detach also sets l.release
 		return ErrDetached
 	case l.release != nil:
 		return ErrReleased
@@ -452,10 +452,7 @@ func (l *Lock) warnLocked(message string, err error, extra ...any) {
 // flushLog waits briefly for the log record that accompanies err, if any,
 // because the program may exit as soon as it sees the error.
 func (l *Lock) flushLog(ctx context.Context, err error) {
-	if err == nil {
-		return // avoid the allocation for errors.As
-	}
-	if errors.Is(err, ErrNotHeld) || errors.Is(err, ErrLost) || errors.As(err, new(*transport.PanicError)) {
+	if own.Is(err, ErrNotHeld) || own.Is(err, ErrLost) || own.As(err, new(*transport.PanicError)) {
 		l.lk.log.Wait(ctx)
 	}
 }

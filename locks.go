@@ -2,7 +2,6 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/deadline"
 	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
@@ -102,7 +102,7 @@ func (ls *Locks) release(ctx context.Context, budget deadline.Budget) []error {
 // isReleasedOrDetached reports whether err means that the holder has already
 // released or detached the lock.
 func isReleasedOrDetached(err error) bool {
-	return errors.Is(err, ErrReleased) || errors.Is(err, ErrDetached)
+	return own.Is(err, ErrReleased) || own.Is(err, ErrDetached)
 }
 
 // startReleases is Lock.startRelease for many locks. The first locks are sent
@@ -183,7 +183,7 @@ type breaker struct {
 }
 
 func (b *breaker) record(err error) {
-	if err == nil || errors.Is(err, ErrNotHeld) || isReleasedOrDetached(err) || !transport.IsTransient(err) {
+	if err == nil || own.Is(err, ErrNotHeld) || isReleasedOrDetached(err) || !transport.IsTransient(err) {
 		b.failures.Store(0)
 	} else if b.failures.Add(1) == int32(b.limit) {
 		b.tripped.Store(&err)
@@ -229,10 +229,10 @@ func (ls *Locks) cause() error {
 	}
 	cause := ls.ending.Err()
 	for _, l := range ls.locks {
-		if errors.Is(cause, ErrLost) {
+		if own.Is(cause, ErrLost) {
 			break
 		}
-		if err := l.cause(); cause == nil || errors.Is(err, ErrLost) {
+		if err := l.cause(); cause == nil || own.Is(err, ErrLost) {
 			cause = err
 		}
 	}

@@ -2,12 +2,12 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -149,7 +149,7 @@ func (l *Lock) releaseInBackground(ctx context.Context, r *release) (err error) 
 // attemptRelease sends one request and waits for the reply. It returns the result
 // of the release so far, and whether another attempt would be pointless.
 func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, _ error) {
-	began := releaseTime{time.Now(), !errors.Is(l.term.Err(), ErrLost) && !l.term.Expired()}
+	began := releaseTime{time.Now(), !own.Is(l.term.Err(), ErrLost) && !l.term.Expired()}
 	reply, err := l.sendRelease(ctx, began, unbatched)
 	switch {
 	case err != nil:
@@ -254,7 +254,7 @@ func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
 	if orphaned {
 		l.claim.Undo(ctx, cleanup.ReleaseFailed)
 	}
-	if errors.Is(err, ErrNotHeld) && !isRevoked(err) {
+	if own.Is(err, ErrNotHeld) && !isRevoked(err) {
 		l.explainLoss()
 	}
 	if l.spec.Keys.Shared || err != nil { // there may have been no handoff

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/waitq"
@@ -208,8 +209,8 @@ func (a *acquisition) waitLimitError(requestCtx context.Context, err error) erro
 // isCallerError reports whether err is due to the caller's context or TTL, or
 // to a panic, and so says nothing about other waiters.
 func isCallerError(err error) bool {
-	return err != nil && (transport.IsContextError(err) || errors.Is(err, backend.ErrLate) ||
-		errors.As(err, new(*transport.PanicError)))
+	return err != nil && (transport.IsContextError(err) || own.Is(err, backend.ErrLate) ||
+		own.As(err, new(*transport.PanicError)))
 }
 
 // noteLongWait arranges to log a long wait, once per queue. The lock may have

@@ -2,7 +2,6 @@ package redislock
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
@@ -186,7 +186,7 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 	if l.observed != nil {
 		l.observed.renewed(l.term.Remaining(), err)
 	}
-	clientClosed := errors.Is(err, redis.ErrClosed) && !transport.IsTransient(err)
+	clientClosed := own.Is(err, redis.ErrClosed) && !transport.IsTransient(err)
 	w.logFailures(err, clientClosed)
 	if clientClosed {
 		w.stop()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/deadline"
+	"github.com/redislock/redislock/internal/own"
 )
 
 // WithLock waits for its release for the rest of the lease, within these
@@ -71,7 +72,7 @@ func (lk *Locker) TryWithLock(ctx context.Context, name string, ttl time.Duratio
 	o := lk.opts.withLock.with(opts)
 	o.wait, o.hasWait = 0, true
 	lock, err := lk.acquire(ctx, name, ttl, o)
-	if errors.Is(err, ErrNotAcquired) {
+	if own.Is(err, ErrNotAcquired) {
 		return false, nil
 	}
 	if err != nil {
@@ -102,7 +103,7 @@ func runUnder[G guard](ctx context.Context, g G, fn func(context.Context, G) err
 		switch { // mention a loss only once
 		case isOnly(err, lost):
 			err = nil
-		case errors.Is(err, ErrLost):
+		case lost != nil && errors.Is(err, lost): // possibly as the cause of fn's context
 			lost = nil
 		}
 		err = join(err, joinLoss(lost, g.finish(ctx, returned)))
@@ -119,7 +120,7 @@ func (l *Lock) holds(on backend.Backend, key string) bool {
 
 // lost ignores a loss that only the release found, which finish reports.
 func (l *Lock) lost() error {
-	if l.cause() != nil && errors.Is(l.term.Err(), ErrLost) {
+	if l.cause() != nil && own.Is(l.term.Err(), ErrLost) {
 		return l.term.Err()
 	}
 	return nil
@@ -142,7 +143,7 @@ func (l *Lock) finish(ctx context.Context, returned bool) error {
 // finishBudget returns how long WithLock waits for its release. Once the lease
 // has ended, the key is free anyway.
 func (l *Lock) finishBudget(ctx context.Context, returned bool) deadline.Budget {
-	if !returned || errors.Is(l.cause(), ErrLost) {
+	if !returned || own.Is(l.cause(), ErrLost) {
 		return deadline.Budget{Limit: finishGrace}
 	}
 	limit := min(max(l.term.Remaining(), finishGrace), finishLimit)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/access"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/standby"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -75,7 +76,8 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 // shared lock, a missing permission or a closed client. Rejected credentials
 // stop it only if they have never worked during this Run. Run also returns an
 // error that lead returned during a valid term, joined with ctx.Err() if ctx
-// has ended.
+// has ended. An error that only wraps ctx.Err() or the cause of ctx comes back
+// as ctx.Err().
 //
 // Run panics if lead is nil. It passes a panic of lead on, and the next
 // candidate takes over, so a panic that repeats ends all candidates in turn.
@@ -120,26 +122,15 @@ func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(c
 		return nil
 	}, e.opts...)
 	switch {
-	case elected, errors.Is(err, redislock.ErrNotAcquired):
+	case elected, own.Is(err, redislock.ErrNotAcquired):
 		host.Served()
 	case ctx.Err() == nil:
 		return 0, failed(err)
 	}
-	if errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld) {
+	if own.Is(err, redislock.ErrLost) || own.Is(err, redislock.ErrNotHeld) {
 		return led, nil
 	}
 	return led, leadErr
-}
-
-// withContextError makes err match ctx.Err() if ctx has ended.
-func withContextError(ctx context.Context, err error) error {
-	switch {
-	case ctx.Err() == nil:
-		return err
-	case errors.Is(err, ctx.Err()), errors.Is(err, context.Cause(ctx)):
-		return ctx.Err()
-	}
-	return fmt.Errorf("%w; %w", err, ctx.Err())
 }
 
 // IsLeader returns nil during a term of this candidate, and [ErrNotLeader]

@@ -3,6 +3,7 @@ package redislockotel
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"go.opentelemetry.io/otel/attribute"
 
@@ -30,17 +31,17 @@ func outcome(err error) string {
 	switch {
 	case err == nil:
 		return "acquired"
-	case errors.Is(err, redislock.ErrNotAcquired): // check first: may also match a context error
+	case wraps(err, redislock.ErrNotAcquired): // check first: may also match a context error
 		return "taken"
-	case errors.Is(err, redislock.ErrNotHeld), errors.Is(err, redislock.ErrReleased):
+	case wraps(err, redislock.ErrNotHeld), wraps(err, redislock.ErrReleased):
 		return "not_held"
-	case errors.Is(err, redislock.ErrInvalidTTL), errors.Is(err, redislock.ErrInvalidName),
-		errors.Is(err, redislock.ErrInvalidMetadata), errors.Is(err, redislock.ErrDeadlock),
-		errors.Is(err, errors.ErrUnsupported):
+	case wraps(err, redislock.ErrInvalidTTL), wraps(err, redislock.ErrInvalidName),
+		wraps(err, redislock.ErrInvalidMetadata), wraps(err, redislock.ErrDeadlock),
+		wraps(err, errors.ErrUnsupported):
 		return "invalid"
-	case errors.Is(err, context.Canceled):
+	case wraps(err, context.Canceled):
 		return "canceled"
-	case errors.Is(err, context.DeadlineExceeded):
+	case wraps(err, context.DeadlineExceeded):
 		return "timeout"
 	}
 	return "error"
@@ -57,10 +58,22 @@ func reason(e redislock.Event) string {
 		return "revoked"
 	}
 	switch {
-	case e.Err == nil, errors.Is(e.Err, redislock.ErrLost): // ErrLost: released through another handle
+	case e.Err == nil, wraps(e.Err, redislock.ErrLost): // ErrLost: released through another handle
 		return "released"
-	case errors.Is(e.Err, redislock.ErrDetached):
+	case wraps(e.Err, redislock.ErrDetached):
 		return "detached"
 	}
 	return "unconfirmed"
+}
+
+// wraps is like errors.Is, but follows only Unwrap. That leaves out the cause of
+// the caller's context, which under errgroup is the error of another call.
+func wraps(err any, target error) bool {
+	switch e := err.(type) {
+	case interface{ Unwrap() error }:
+		return wraps(e.Unwrap(), target)
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return wraps(part, target) })
+	}
+	return err == target
 }

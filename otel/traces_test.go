@@ -107,13 +107,13 @@ func TestSpanStatus(t *testing.T) {
 			require.ErrorIs(t, err, errors.ErrUnsupported)
 		}, []want{{"redislock.acquire", "invalid"}}},
 		"canceled": {func(t *testing.T, r *redislocktest.Redis) {
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
+			ctx, cancel := context.WithCancelCause(t.Context())
+			cancel(redislock.ErrNotAcquired) // of a sibling in an errgroup
 			_, err := r.Locker().TryAcquire(ctx, "a", time.Minute)
 			require.ErrorIs(t, err, context.Canceled)
 		}, []want{{"redislock.acquire", "canceled"}}},
 		"late": {func(t *testing.T, r *redislocktest.Redis) {
-			ctx, cancel := context.WithDeadline(t.Context(), time.Now())
+			ctx, cancel := context.WithDeadlineCause(t.Context(), time.Now(), context.Canceled)
 			defer cancel()
 			_, err := r.Locker().TryAcquire(ctx, "a", time.Minute)
 			require.ErrorIs(t, err, context.DeadlineExceeded)

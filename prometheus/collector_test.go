@@ -90,8 +90,8 @@ func TestUnknownEventsAreIgnored(t *testing.T) {
 // Failures that need different remedies have different outcomes.
 func TestAcquisitionOutcomes(t *testing.T) {
 	const ttl = time.Minute
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
+	canceled, fail := context.WithCancelCause(t.Context())
+	fail(redislock.ErrNotAcquired) // of a sibling in an errgroup
 	late, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
 	for want, call := range map[string]func(r *redislocktest.Redis, lk *redislock.Locker) error{

@@ -159,17 +159,17 @@ func (s *series) end(e redislock.Event, reason string) {
 // are versioned separately, so they cannot safely share an internal package.
 func failureOutcome(err error) string {
 	switch {
-	case errors.Is(err, redislock.ErrNotAcquired): // check first: may also match a context error
+	case wraps(err, redislock.ErrNotAcquired): // check first: may also match a context error
 		return "taken"
-	case errors.Is(err, redislock.ErrNotHeld), errors.Is(err, redislock.ErrReleased):
+	case wraps(err, redislock.ErrNotHeld), wraps(err, redislock.ErrReleased):
 		return "not_held"
-	case errors.Is(err, redislock.ErrInvalidTTL), errors.Is(err, redislock.ErrInvalidName),
-		errors.Is(err, redislock.ErrInvalidMetadata), errors.Is(err, redislock.ErrDeadlock),
-		errors.Is(err, errors.ErrUnsupported):
+	case wraps(err, redislock.ErrInvalidTTL), wraps(err, redislock.ErrInvalidName),
+		wraps(err, redislock.ErrInvalidMetadata), wraps(err, redislock.ErrDeadlock),
+		wraps(err, errors.ErrUnsupported):
 		return "invalid"
-	case errors.Is(err, context.Canceled):
+	case wraps(err, context.Canceled):
 		return "canceled"
-	case errors.Is(err, context.DeadlineExceeded):
+	case wraps(err, context.DeadlineExceeded):
 		return "timeout"
 	default:
 		return "error"
@@ -179,11 +179,23 @@ func failureOutcome(err error) string {
 // releaseReason returns the reason label for a lock that its holder gave up.
 func releaseReason(err error) string {
 	switch {
-	case err == nil, errors.Is(err, redislock.ErrLost): // ErrLost: released through another handle
+	case err == nil, wraps(err, redislock.ErrLost): // ErrLost: released through another handle
 		return "released"
-	case errors.Is(err, redislock.ErrDetached):
+	case wraps(err, redislock.ErrDetached):
 		return "detached"
 	default:
 		return "unconfirmed"
 	}
+}
+
+// wraps is like errors.Is, but follows only Unwrap. That leaves out the cause of
+// the caller's context, which under errgroup is the error of another call.
+func wraps(err any, target error) bool {
+	switch e := err.(type) {
+	case interface{ Unwrap() error }:
+		return wraps(e.Unwrap(), target)
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return wraps(part, target) })
+	}
+	return err == target
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/standby"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -162,11 +163,11 @@ func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
 			wait = max(wait, time.Millisecond)
 		}
 		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), redislock.WithWait(wait))...)
-		refused := !ran && errors.Is(err, redislock.ErrNotAcquired)
+		refused := !ran && own.Is(err, redislock.ErrNotAcquired)
 		switch {
 		case ran && err != nil: // also at shutdown, which may lose the tick
 			r.host.Log.Warn("redislock: a scheduled job failed", "key", r.host.Key, "tick", tick, "error", err)
-		case !ran && !refused && errors.Is(err, redislock.ErrNotRun):
+		case !ran && !refused && own.Is(err, redislock.ErrNotRun):
 			return err
 		}
 		if r.until(next) > 0 {

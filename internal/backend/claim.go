@@ -2,13 +2,13 @@ package backend
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/redislock/redislock/internal/cleanup"
 	"github.com/redislock/redislock/internal/lease"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -59,7 +59,7 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 	switch {
 	case transport.MaybeExecuted(err):
 		c.trackUnanswered(call)
-	case errors.Is(err, transport.ErrNotReplicated):
+	case own.Is(err, transport.ErrNotReplicated):
 		c.releaseUnreplicated(ctx)
 	case r.Acquired && lease.From(r.Sent, c.TTL).Remaining(time.Now()) <= 0:
 		err = ErrLate // the key may remain and needs cleanup

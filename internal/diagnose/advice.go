@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -16,10 +16,10 @@ import (
 // ACL rules to add. It returns any other error unchanged. key is the lock key
 // of the failed call, or empty.
 func (d *Deployment) Advise(err error, key string) error {
-	if !errors.As(err, new(redis.Error)) && !errors.Is(err, transport.ErrNotReplicated) {
+	if !own.As(err, new(redis.Error)) && !own.Is(err, transport.ErrNotReplicated) {
 		return err
 	}
-	text := err.Error()
+	text := own.Text(err)
 	rules := commandRules(text)
 	if keyDenied.MatchString(text) {
 		rules = append(rules, keyRules(d.Config.Prefix, key)...)

@@ -2,10 +2,10 @@ package protocol
 
 import (
 	"cmp"
-	"errors"
 	"strings"
 	"time"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -104,7 +104,7 @@ func parseRefusal(reply string) (AcquireReply, error) {
 // token or its successor's. For an acquisition it also returns the reply.
 func LeftBy(c *transport.Call) (something bool, reply AcquireReply) {
 	if c.Err != nil {
-		return errors.Is(c.Err, transport.ErrNotReplicated), AcquireReply{}
+		return own.Is(c.Err, transport.ErrNotReplicated), AcquireReply{}
 	}
 	if c.Request.Script.Name == "acquire" {
 		r, err := ParseVote(c.Reply)

@@ -1,9 +1,10 @@
 package redlock
 
 import (
-	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // An Error reports that a request found no majority either way, and names the
@@ -48,5 +49,5 @@ func (e *Error) Heard() bool { return e.yes+e.no >= e.need }
 // isOpposed reports whether err is a transient failure with votes against.
 func isOpposed(err error) bool {
 	var e *Error
-	return errors.As(err, &e) && e.no > 0 && e.transient
+	return own.As(err, &e) && e.no > 0 && e.transient
 }

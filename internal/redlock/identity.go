@@ -2,7 +2,6 @@ package redlock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -93,7 +93,7 @@ func (n *node) runID(ctx context.Context) (string, error) {
 	case err == nil:
 		text, _ := cmd.Text()
 		return parseRunID(text), nil
-	case errors.As(err, &reply) && !transport.IsOutage(err) && !transport.HasState(reply, "NOPERM"):
+	case own.As(err, &reply) && !transport.IsOutage(err) && !transport.HasState(reply, "NOPERM"):
 		return "", nil
 	}
 	return "", fmt.Errorf("INFO: %w", err)

@@ -3,12 +3,12 @@ package redlock
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock/internal/cleanup"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -113,11 +113,11 @@ func (n *node) awaitBacklog(ctx context.Context, limit time.Duration, calls int6
 // skip also gets the node's last error, because go-redis dials several times
 // before it reports the cause.
 func (n *node) describe(err error, c *transport.Call) error {
-	vague := errors.As(err, new(*skippedError))
+	vague := own.As(err, new(*skippedError))
 	if transport.IsContextError(err) {
 		err, vague = c.TimedOut(min(c.Request.Timeout, time.Since(c.Sent)), n.Conn), true
 	}
-	if last := n.health.lastError(); vague && last != nil && !errors.Is(err, last) {
+	if last := n.health.lastError(); vague && last != nil && !own.Is(err, last) {
 		return fmt.Errorf("%s: %w; before that: %w", n, err, last)
 	}
 	return fmt.Errorf("%s: %w", n, err)

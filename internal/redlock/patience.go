@@ -1,9 +1,9 @@
 package redlock
 
 import (
-	"errors"
 	"slices"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -35,7 +35,7 @@ func (op *operation) recordSlowness(err error) {
 	var e *Error
 	if err == nil {
 		op.slow.Store(0)
-	} else if errors.As(err, &e) && !e.Heard() && slices.ContainsFunc(e.causes, transport.IsTimeout) {
+	} else if own.As(err, &e) && !e.Heard() && slices.ContainsFunc(e.causes, transport.IsTimeout) {
 		op.slow.Add(1)
 	}
 }

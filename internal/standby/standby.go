@@ -11,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/access"
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -68,7 +69,7 @@ var callerErrors = []error{
 }
 
 func (h *Host) isPermanent(err error) bool {
-	if slices.ContainsFunc(callerErrors, func(target error) bool { return errors.Is(err, target) }) {
+	if slices.ContainsFunc(callerErrors, func(target error) bool { return own.Is(err, target) }) {
 		return true
 	}
 	// Redis restarts, and its ACL user is created a moment later. If every host

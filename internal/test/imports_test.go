@@ -23,21 +23,22 @@ const module = "github.com/redislock/redislock"
 // root, except standby, which serves leader and schedule. Neither they nor the
 // root may import internal/test.
 var allowedImports = map[string][]string{
-	"redlock":   {"backend", "cleanup", "lease", "protocol", "transport"},
-	"backend":   {"cleanup", "lease", "protocol", "transport"},
-	"waitq":     {"lease", "protocol", "transport"},
-	"cleanup":   {"deadline", "protocol", "transport"},
-	"diagnose":  {"protocol", "transport"},
-	"protocol":  {"transport"},
+	"redlock":   {"backend", "cleanup", "lease", "own", "protocol", "transport"},
+	"backend":   {"cleanup", "lease", "own", "protocol", "transport"},
+	"waitq":     {"lease", "own", "protocol", "transport"},
+	"cleanup":   {"deadline", "own", "protocol", "transport"},
+	"diagnose":  {"own", "protocol", "transport"},
+	"protocol":  {"own", "transport"},
 	"dispatch":  {"deadline"},
-	"standby":   {module, "access", "transport"},
+	"standby":   {module, "access", "own", "transport"},
 	"access":    {"dispatch"},
 	"deadline":  nil,
 	"glob":      nil,
 	"lease":     {"window"},
 	"memnet":    nil,
+	"own":       nil,
 	"testhook":  nil,
-	"transport": nil,
+	"transport": {"own"},
 	"window":    {"deadline"},
 }
 

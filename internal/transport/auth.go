@@ -2,9 +2,10 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // Redis answers only small commands with NOAUTH. Before authentication it
@@ -43,5 +44,5 @@ func (s *sender) nameMissingPassword(ctx context.Context, cmds []NoRetryCmd) {
 }
 
 func isHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError)) && !isDialError(err) && !IsTimeout(err)
+	return own.Is(err, io.EOF) || own.As(err, new(*net.OpError)) && !isDialError(err) && !IsTimeout(err)
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // A Class is the set of facts that are known about a failure. Success has none.
@@ -94,7 +96,7 @@ var replies = []struct {
 // Classify returns what is known about a request that ended with err.
 func Classify(err error) Class {
 	if err == nil {
-		return 0 // avoid the allocations for errors.As
+		return 0
 	}
 	class := classOfCause(err)
 	if IsContextError(err) || IsTimeout(err) {
@@ -112,17 +114,17 @@ func classOfCause(err error) Class {
 	var f Failure
 	var reply redis.Error
 	switch {
-	case errors.As(err, &f):
+	case own.As(err, &f):
 		return classOfFailure(f)
-	case errors.As(err, &reply) && isHandshake(err, reply):
+	case own.As(err, &reply) && isHandshake(err, reply):
 		return rejected
-	case errors.As(err, &reply):
+	case own.As(err, &reply):
 		return classOfReply(reply.Error())
-	case errors.As(err, new(*tls.CertificateVerificationError)):
+	case own.As(err, new(*tls.CertificateVerificationError)):
 		return rejected
-	case errors.Is(err, redis.ErrClosed):
+	case own.Is(err, redis.ErrClosed):
 		return Permanent | common
-	case errors.Is(err, redis.ErrPoolTimeout), errors.Is(err, redis.ErrPoolExhausted):
+	case own.Is(err, redis.ErrPoolTimeout), own.Is(err, redis.ErrPoolExhausted):
 		return unavailable
 	case isDialError(err):
 		return unavailable | common
@@ -193,12 +195,12 @@ func IsRejected(err error) bool { return Classify(err).Has(Permanent | Outage) }
 // IsTimeout reports whether err is a timeout in the sense of net.Error.
 func IsTimeout(err error) bool {
 	var timeout interface{ Timeout() bool }
-	return errors.As(err, &timeout) && timeout.Timeout()
+	return own.As(err, &timeout) && timeout.Timeout()
 }
 
 func isDialError(err error) bool {
 	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial"
+	return own.As(err, &op) && op.Op == "dial"
 }
 
 // Common returns the part of err that any other request for the same key would
@@ -224,19 +226,19 @@ func Shareable(err error) error {
 	var reply redis.Error
 	var certificate *tls.CertificateVerificationError
 	switch {
-	case errors.As(err, &t) && t.shareable:
+	case own.As(err, &t) && t.shareable:
 		return t
-	case errors.As(err, &op):
+	case own.As(err, &op):
 		return op
-	case errors.As(err, &certificate):
+	case own.As(err, &certificate):
 		return certificate
-	case errors.As(err, &reply) && (Classify(err).Has(common) || !IsServerReply(reply)):
+	case own.As(err, &reply) && (Classify(err).Has(common) || !IsServerReply(reply)):
 		return reply
 	case reply != nil: // it may quote the request
 		return errRefused
 	}
 	plain := []error{redis.ErrClosed, redis.ErrPoolTimeout, io.EOF, io.ErrUnexpectedEOF}
-	if i := slices.IndexFunc(plain, func(target error) bool { return errors.Is(err, target) }); i >= 0 {
+	if i := slices.IndexFunc(plain, func(target error) bool { return own.Is(err, target) }); i >= 0 {
 		return plain[i]
 	}
 	return errUnanswered

@@ -3,11 +3,12 @@ package transport
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // NoRetryCmd is a command that go-redis does not retry, except after a cluster
@@ -104,7 +105,7 @@ func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 	if cmd.Err() == nil && cmd.Val() == nil && tripErr != nil {
 		return "", cmd.markUnsent(tripErr)
 	}
-	replied := cmd.Err() == nil || errors.Is(cmd.Err(), redis.Nil)
+	replied := cmd.Err() == nil || own.Is(cmd.Err(), redis.Nil)
 	if text, _ := cmd.Val().(string); replied && cmd.tag != "" {
 		if body, ok := strings.CutPrefix(text, cmd.tag); ok {
 			return cmp.Or(strings.TrimPrefix(body, " "), ReplyDone), nil
@@ -123,7 +124,7 @@ func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 	switch {
 	case err == nil:
 		return text, nil
-	case errors.Is(err, redis.Nil): // a redis.Error, but not a refusal
+	case own.Is(err, redis.Nil): // a redis.Error, but not a refusal
 		return "", Unexpected("nil")
 	case cmd.writes != nil && !cmd.writes.explains(err):
 		return "", resent(err)

@@ -2,9 +2,10 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // socketGrace is how long a connection outlives the timeout of its request.
@@ -95,7 +96,7 @@ func (e *limitError) Error() string { return fmt.Sprintf("no answer within %s", 
 // limitOf returns the limit that ended ctx, if any.
 func limitOf(ctx context.Context) (limit time.Duration, reached bool) {
 	var cause *limitError
-	if !errors.As(context.Cause(ctx), &cause) {
+	if !own.As(context.Cause(ctx), &cause) {
 		return 0, false
 	}
 	return cause.limit, true
@@ -104,20 +105,16 @@ func limitOf(ctx context.Context) (limit time.Duration, reached bool) {
 // ContextError returns ctx.Err combined with the cause of the cancellation, or
 // a timeout if [Limited] ended ctx.
 func ContextError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
 	if _, reached := limitOf(ctx); reached {
-		return &timeout{failure: failure{text: cause.Error(), class: replyLost}, shareable: true}
+		return &timeout{failure: failure{text: context.Cause(ctx).Error(), class: replyLost}, shareable: true}
 	}
-	if cause == nil || errors.Is(cause, err) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", err, cause)
+	return own.ContextError(ctx)
 }
 
 // IsContextError reports whether err matches context.Canceled or
 // context.DeadlineExceeded.
 func IsContextError(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	return own.Is(err, context.Canceled) || own.Is(err, context.DeadlineExceeded)
 }
 
 // WithContextError adds the error of ctx to err, the last error of a series of

@@ -1,10 +1,11 @@
 package transport
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // pooled is a client with a connection pool for one server.
@@ -71,11 +72,11 @@ func ClosedIn(client any, err error) error {
 func idleAfter(err error) (idle int) {
 	var multi multiError
 	var closed *closedError
-	if errors.As(err, &multi) {
+	if own.As(err, &multi) {
 		for _, part := range multi.Parts() {
 			idle = max(idle, idleAfter(part))
 		}
-	} else if errors.As(err, &closed) {
+	} else if own.As(err, &closed) {
 		idle = closed.idle
 	}
 	return idle

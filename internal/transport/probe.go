@@ -1,12 +1,13 @@
 package transport
 
 import (
-	"errors"
 	"slices"
 	"strconv"
 	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // go-redis does not report whether or how often it wrote a command. The types
@@ -80,7 +81,7 @@ func (w *writeRecorder) explains(err error) bool {
 	switch {
 	case isRedirect(err):
 		return w.count <= 1
-	case errors.As(err, &reply):
+	case own.As(err, &reply):
 		return true
 	}
 	return w.count == 0 || MaybeExecuted(err)

@@ -2,13 +2,14 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // replication waits for replicas to acknowledge the writes of a batch.
@@ -128,7 +129,7 @@ func (rp *replication) confirmOnPrimaries(ctx context.Context, c *cluster, batch
 		rp.replay(ctx, c, batch, cmds, moved)
 	}
 	for _, i := range pending {
-		if err := cmds[i].err; err != nil && !MaybeExecuted(err) && !errors.Is(err, ErrNotReplicated) {
+		if err := cmds[i].err; err != nil && !MaybeExecuted(err) && !own.Is(err, ErrNotReplicated) {
 			cmds[i].err = unconfirmed(err)
 		}
 	}

@@ -1,12 +1,13 @@
 package transport
 
 import (
-	"errors"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // nonLocal is how a cluster replica refuses a script's write in Valkey 9.1.
@@ -46,15 +47,12 @@ func stateOf(reply string) string {
 // states, which are codes or phrases. If err combines the errors of several
 // servers, any of them may match.
 func HasState(err error, states ...string) bool {
-	if err == nil {
-		return false // avoid the allocations for errors.As
-	}
 	var multi multiError
-	if errors.As(err, &multi) {
+	if own.As(err, &multi) {
 		return slices.ContainsFunc(multi.Parts(), func(part error) bool { return HasState(part, states...) })
 	}
 	var reply redis.Error
-	return errors.As(err, &reply) && beginsWithAny(stateOf(reply.Error()), states)
+	return own.As(err, &reply) && beginsWithAny(stateOf(reply.Error()), states)
 }
 
 func beginsWithAny(text string, states []string) bool {
@@ -70,7 +68,7 @@ func startsWithLetter(s string) bool { return s != "" && s[0]|0x20 >= 'a' && s[0
 // be reachable, as opposed to a failure of the network or of a proxy.
 func IsServerReply(err error) bool {
 	var reply redis.Error
-	return errors.As(err, &reply) && !HasState(reply, proxyFailures...)
+	return own.As(err, &reply) && !HasState(reply, proxyFailures...)
 }
 
 // IsFromReplica reports whether err is a replica's refusal to write.
@@ -93,5 +91,5 @@ var (
 // isHandshake reports whether reply, the cause of err, answered the setup of a
 // connection although its state does not say so.
 func isHandshake(err error, reply redis.Error) bool {
-	return handshakeCommand.MatchString(reply.Error()) || handshakeStep.MatchString(err.Error())
+	return handshakeCommand.MatchString(reply.Error()) || handshakeStep.MatchString(own.Text(err))
 }

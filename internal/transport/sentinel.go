@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/redislock/redislock/internal/own"
 )
 
 // errUnknownMaster is a dial error, because a failover client asks the
@@ -21,7 +23,7 @@ var errUnknownMaster error = &net.OpError{
 // calls those sentinels unreachable, and wraps their nil replies, so its error
 // would pass for a reply from the primary.
 func nameUnknownMaster(err error) error {
-	if errors.Is(err, redis.Nil) && strings.Contains(err.Error(), "all sentinels") {
+	if own.Is(err, redis.Nil) && strings.Contains(err.Error(), "all sentinels") {
 		return errUnknownMaster
 	}
 	return err

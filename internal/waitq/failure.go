@@ -1,10 +1,10 @@
 package waitq
 
 import (
-	"errors"
 	"net"
 	"time"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -33,7 +33,7 @@ func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
 	}
 	// net.ErrClosed means that the client is being closed, which the next
 	// attempt will report.
-	if f := &q.failures; !transport.IsFinal(err) && !errors.Is(err, net.ErrClosed) {
+	if f := &q.failures; !transport.IsFinal(err) && !own.Is(err, net.ErrClosed) {
 		f.repeated = f.outage != nil
 		f.outage, f.waiter = err, w
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -80,7 +81,7 @@ func (in *Inbox) receive(ctx context.Context, ps *redis.PubSub) error {
 		switch {
 		case in.idle():
 			return nil
-		case err == nil, in.live.Load() && errors.As(err, new(redis.Error)):
+		case err == nil, in.live.Load() && own.As(err, new(redis.Error)):
 			probing = false // even MISCONF or NOPERM is a reply to the ping
 		case !transport.IsTimeout(err):
 			return err
@@ -192,7 +193,7 @@ func (in *Inbox) refused(err error) {
 		defer in.mu.Unlock()
 		in.start()
 	})
-	if !errors.Is(err, redis.ErrClosed) {
+	if !own.Is(err, redis.ErrClosed) {
 		in.warn("redislock: Redis refuses the subscription for pushes; waiting by polling")
 	}
 }
