@@ -165,7 +165,7 @@ func (c *Cleaner) conclude(a attempt) {
 	// While a slot migrates, a release with fewer keys leaves the ticket.
 	cleared := err == nil && a.inFlight == len(t.Calls) && (t.Ticket == nil || !a.call.FellBack())
 	settled := cleared && t.Settled()
-	freed := found || err == nil && !a.first && t.pending // an earlier reply may be lost
+	freed := found || err == nil && (!a.first || a.call.Repeated()) && t.pending // an earlier reply may be lost
 	c.advance(a, cleared, err)
 	c.mu.Unlock()
 	t.report(c.hooks.Freed, freed)

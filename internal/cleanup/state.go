@@ -28,9 +28,8 @@ func (s *State) Update() {
 		if c.InFlight() {
 			return false
 		}
-		if !c.OutcomeKnown() {
-			s.Unanswered = true
-		} else if left, r := protocol.LeftBy(c); left {
+		s.Unanswered = s.Unanswered || !c.OutcomeKnown()
+		if left, r := protocol.LeftBy(c); left {
 			s.MayExist, s.LastGrant = true, max(s.LastGrant, r.Server)
 		}
 		return true

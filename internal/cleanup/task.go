@@ -77,6 +77,6 @@ func (t *Task) expired(now time.Time) bool { return !now.Before(t.giveUp) }
 func (t *Task) request(cfg *protocol.Config) transport.Request {
 	args := protocol.ReleaseArgs{Token: t.Token, Ticket: t.Ticket.Text(cfg.Prefix, &t.Keys, t.Token), Kept: t.Kept}
 	r := args.Request(cfg, AttemptTimeout, &t.Keys)
-	r.Background = true
+	r.Background, r.Repeatable = true, true
 	return r
 }

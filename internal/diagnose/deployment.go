@@ -132,8 +132,9 @@ func (d *Deployment) scratchKeys(id string) (protocol.Keys, error) {
 // do runs a command that is safe to repeat.
 func (p *primary) do(ctx context.Context, on transport.Processor, args ...any) (any, error) {
 	return transport.Read(ctx, p.Conn, replyTimeout, func(ctx context.Context) (any, error) {
-		cmd := transport.NewNoRetryCmd(ctx, slices.Clone(args)...) // hooks may change them
-		err := transport.ClosedIn(on, on.Process(ctx, cmd))
+		cmd, err := transport.Command(ctx, on, func() *transport.NoRetryCmd {
+			return transport.NewNoRetryCmd(ctx, slices.Clone(args)...)
+		})
 		return cmd.Val(), err
 	})
 }

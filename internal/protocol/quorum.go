@@ -57,6 +57,7 @@ func (a *VoteArgs) Request(cfg *Config, timeout time.Duration, rank int) transpo
 		a.Ticket, a.Stale, a.Place, milliseconds(cfg.QueueLifetime),
 		flag(a.Keys.Shared), flag(a.Polling), flag(a.Admitted),
 		a.Floor, int64(rank), int64(a.Nodes))
+	r.Repeatable = true
 	return r
 }
 
@@ -134,7 +135,7 @@ type RaiseArgs struct {
 // Request returns the request that runs the script.
 func (a *RaiseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
 	r := cfg.Scripts["quorum/raise"].Request(timeout, keys.ofHolder(), a.Token.arg, a.Fence, cfg.retention(a.TTL))
-	r.Tag, r.Urgent = a.Token.Tag(), true
+	r.Tag, r.Urgent, r.Repeatable = a.Token.Tag(), true, true
 	return r
 }
 
@@ -152,7 +153,7 @@ func (a *RetakeArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	r := cfg.turnRequest("retake", timeout, keys,
 		a.Token, a.Value, milliseconds(a.TTL), cfg.retention(a.TTL), a.Fence, a.Record,
 		flag(keys.Shared), milliseconds(cfg.TurnGrace))
-	r.Urgent = true
+	r.Urgent, r.Repeatable = true, true
 	return r
 }
 
@@ -169,6 +170,6 @@ type HandBackArgs struct {
 func (a *HandBackArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
 	r := cfg.turnRequest("handback", timeout, keys,
 		a.Token, a.Bound, a.To, milliseconds(cfg.TurnGrace), a.Ticket, a.Place, milliseconds(cfg.QueueLifetime))
-	r.Urgent = true
+	r.Urgent, r.Repeatable = true, true
 	return r
 }

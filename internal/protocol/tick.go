@@ -36,6 +36,7 @@ func (a *TickArgs) Request(cfg *Config, timeout time.Duration) transport.Request
 	}
 	r := cfg.Scripts["tick"].Request(timeout, []any{a.Spec.Keys.Lock, a.Spec.Keys.TickRecord()}, args...)
 	r.Tag, r.Urgent, r.Unbatched = a.Spec.Token.Tag(), true, a.Unbatched
+	r.Repeatable = true
 	if a.Record {
 		r.Acknowledged = func(reply string) (bool, error) {
 			parsed, err := ParseTick(reply)

@@ -54,6 +54,9 @@ func (h *health) probeNow() {
 
 // record notes the outcome of a request.
 func (h *health) record(err error) {
+	if transport.MaybeStale(err) {
+		return // only a new connection tells
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.failed = err != nil && !transport.IsServerReply(err); !h.failed {

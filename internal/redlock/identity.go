@@ -86,8 +86,9 @@ func (n *node) identify(ctx context.Context, limit time.Duration, done func(erro
 // runID returns the server's run ID. A server that does not implement INFO has
 // none and is trusted, but one that forbids the command is an error.
 func (n *node) runID(ctx context.Context) (string, error) {
-	cmd := transport.NewNoRetryCmd(ctx, "info", "server")
-	err := n.Client.Process(ctx, cmd)
+	cmd, err := transport.Command(ctx, n.Client, func() *transport.NoRetryCmd {
+		return transport.NewNoRetryCmd(ctx, "info", "server")
+	})
 	var reply redis.Error
 	switch {
 	case err == nil:

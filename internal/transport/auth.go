@@ -1,12 +1,6 @@
 package transport
 
-import (
-	"context"
-	"io"
-	"net"
-
-	"github.com/redislock/redislock/internal/own"
-)
+import "context"
 
 // Redis answers only small commands with NOAUTH. Before authentication it
 // treats more than ten arguments, or a long one, as a protocol error, and may
@@ -41,8 +35,4 @@ func (s *sender) nameMissingPassword(ctx context.Context, cmds []NoRetryCmd) {
 			}
 		}
 	}
-}
-
-func isHangUp(err error) bool {
-	return own.Is(err, io.EOF) || own.As(err, new(*net.OpError)) && !isDialError(err) && !IsTimeout(err)
 }

@@ -28,8 +28,9 @@ type Call struct {
 
 // progress records how far a request has got on its way to the server.
 type progress struct {
-	stage atomic.Int32
-	watch *watch // nil unless a NodeTimer times the request
+	stage    atomic.Int32
+	repeated atomic.Bool
+	watch    *watch // nil unless a NodeTimer times the request
 }
 
 const (
@@ -159,7 +160,12 @@ func (c *Call) Queued() bool { return !c.Finished() && c.Request.progress.stage.
 
 // OutcomeKnown reports whether the outcome of the call is certain, so that the
 // request cannot be executed later.
-func (c *Call) OutcomeKnown() bool { return !c.InFlight() && !c.Class.Has(maybeExecuted) }
+func (c *Call) OutcomeKnown() bool {
+	return !c.InFlight() && !c.Class.Has(maybeExecuted) && !c.Repeated()
+}
+
+// Repeated reports whether the request was resent after a write that got no reply.
+func (c *Call) Repeated() bool { return c.Request.progress.repeated.Load() }
 
 // Finished reports whether Finish has been called. Unlike Done, it does not
 // make Reply and Err safe to read from another goroutine.

@@ -92,8 +92,8 @@ func (rp *replication) checkUnsharded(ctx context.Context, client Client) error 
 	if rp.unsharded.Load() {
 		return nil
 	}
-	cmd := redis.NewClusterSlotsCmd(ctx, "cluster", "slots")
-	if err := client.Process(ctx, cmd); err != nil && (IsOutage(err) || !IsServerReply(err)) {
+	cmd, err := Command(ctx, client, func() *redis.ClusterSlotsCmd { return redis.NewClusterSlotsCmd(ctx, "cluster", "slots") })
+	if err != nil && (IsOutage(err) || !IsServerReply(err)) {
 		return notSent(err)
 	}
 	primaries := make(map[string]bool)

@@ -30,6 +30,10 @@ type Request struct {
 	// Background marks a request that nobody waits for. Such requests go in a few
 	// large batches of their own, and pause while the server is failing.
 	Background bool
+	// Repeatable marks a request that may run twice for one Call, and so is resent
+	// after a dead connection. Its error describes only the last write; see
+	// [Call.Repeated].
+	Repeatable bool
 
 	progress *progress // set by NewCall
 }

@@ -75,9 +75,11 @@ type scanPage struct {
 }
 
 func scan(ctx context.Context, on Processor, cursor, pattern string) (s scanPage, err error) {
-	cmd := NewNoRetryCmd(ctx, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
-	if err := on.Process(ctx, cmd); err != nil {
-		return s, ClosedIn(on, err)
+	cmd, err := Command(ctx, on, func() *NoRetryCmd {
+		return NewNoRetryCmd(ctx, "scan", cursor, "match", pattern, "count", scanCount, "type", "string")
+	})
+	if err != nil {
+		return s, err
 	}
 	reply, err := cmd.Slice()
 	if err != nil || len(reply) != 2 {

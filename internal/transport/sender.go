@@ -36,15 +36,18 @@ func (s *sender) send(batch []*Call) {
 	})
 }
 
-// exchange finishes every call of batch. It resends a request only after one of
-// three replies, all of which mean that the request was not executed:
+// exchange finishes every call of batch. It resends a request after one of three
+// replies, all of which mean that the request was not executed:
 //
 //   - NOSCRIPT, after a restart, a failover or SCRIPT FLUSH. Sending the source
 //     also caches the script again.
 //   - READONLY, until a new connection has given the same reply. A cluster
 //     client handles this itself.
 //   - TRYAGAIN, for as long as [Request.Fallback] can drop keys.
+//
+// It also resends a [Request.Repeatable] request that met a dead connection.
 func (s *sender) exchange(batch []*Call) {
+	var pool StalePool
 	withSource := false
 	lastAttempt := 0 // for READONLY; set at the first such reply
 	for attempt := 0; ; attempt++ {
@@ -53,7 +56,7 @@ func (s *sender) exchange(batch []*Call) {
 		}
 		cmds := s.roundTrip(batch, withSource)
 		var again []*Call
-		sentSource := withSource
+		sentSource, stale := withSource, pool.repeats(staleError(cmds))
 		for i, c := range batch {
 			reply, err := cmds[i].reply, cmds[i].err
 			demoted := s.cluster == nil && HasState(err, "READONLY")
@@ -68,12 +71,26 @@ func (s *sender) exchange(batch []*Call) {
 				again = append(again, c)
 			case HasState(err, "TRYAGAIN") && c.fallBack():
 				again = append(again, c)
+			case stale && c.Request.Repeatable && isHangUp(err):
+				c.Request.progress.repeated.Store(true)
+				again = append(again, c)
 			default:
 				c.Finish(reply, c.Request.Script.nameCommand(err))
 			}
 		}
 		batch = again
 	}
+}
+
+// staleError returns an error of cmds that satisfies MaybeStale, or nil. It
+// speaks for them all, since the end of a large batch fails unwritten.
+func staleError(cmds []NoRetryCmd) error {
+	for i := range cmds {
+		if MaybeStale(cmds[i].err) {
+			return cmds[i].err
+		}
+	}
+	return nil
 }
 
 // roundTrip sends batch once and returns one settled command for each call.
@@ -111,11 +128,11 @@ func (s *sender) explain(err error) error {
 	case err == nil:
 		return nil
 	case s.cluster == nil:
-		return ClosedIn(s.client, err)
+		return closedIn(s.client, err)
 	case isRedirect(err):
 		return redirected(err)
 	}
-	return ClosedIn(s.cluster.topology, err) // after a redirect, any node may be the one
+	return closedIn(s.cluster.topology, err) // after a redirect, any node may be the one
 }
 
 func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {

@@ -120,7 +120,8 @@ func (q *Queue) lastReply(w *Waiter) (contended bool, outage error) {
 // dropped connection does not count.
 func (q *Queue) newOutage() error {
 	f := &q.failures
-	if f.outage == nil || f.warned || !q.contended || !f.repeated && transport.MaybeCollateral(f.outage) {
+	dropped := transport.MaybeCollateral(f.outage) || transport.MaybeStale(f.outage)
+	if f.outage == nil || f.warned || !q.contended || dropped && !f.repeated {
 		return nil
 	}
 	f.warned = true

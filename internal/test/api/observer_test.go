@@ -416,7 +416,7 @@ func TestRenewalEvents(t *testing.T) {
 		lk := r.locker(w.option())
 		lock, err := lk.TryAcquire(t.Context(), "a", 30*time.Second, redislock.WithWatchdog())
 		require.NoError(t, err)
-		r.Net.Fail(opExtend, memnet.CutRequest, 1)
+		r.FailOnce(opExtend, loadingReply)
 		time.Sleep(25 * time.Second)
 		require.NoError(t, lock.Release(t.Context()))
 		require.Equal(t, []redislock.EventKind{redislock.EventAcquired, redislock.EventRenewalFailed, redislock.EventRenewed, redislock.EventRenewed, redislock.EventReleased}, w.kinds())

@@ -152,7 +152,7 @@ func TestQuorumLateHandBackTakesNoVote(t *testing.T) {
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 			q.setClocks(ahead, 0, 0)
 			q.nodes[2].Net.Down()
-			q.nodes[1].Net.Fail(opAcquire, memnet.CutRequest, 1)
+			q.nodes[1].FailOnce(opAcquire, loadingReply)
 			arrive := q.nodes[0].Net.Delay(opHandBack)
 			lock := q.acquire("a", time.Minute)
 			q.requireOn("a", lock.Token(), 0, 1)

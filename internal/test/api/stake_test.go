@@ -2,19 +2,13 @@ package api
 
 import (
 	"context"
-	"io"
-	"net"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/memnet"
-	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
 const (
@@ -122,96 +116,6 @@ func TestCallsThatMayWaitOutlastAMovingSlot(t *testing.T) {
 	}
 }
 
-// A gateway closes each connection that it has forgotten at its next bytes.
-type gateway struct{ epoch atomic.Int32 }
-
-type gatewayConn struct {
-	net.Conn
-	gateway *gateway
-	epoch   int32
-}
-
-func (c gatewayConn) Write(b []byte) (int, error) {
-	if c.epoch == c.gateway.epoch.Load() {
-		return c.Conn.Write(b)
-	}
-	return len(b), nil
-}
-
-func (c gatewayConn) Read(b []byte) (int, error) {
-	if c.epoch == c.gateway.epoch.Load() {
-		return c.Conn.Read(b)
-	}
-	time.Sleep(time.Millisecond)
-	return 0, io.EOF
-}
-
-func (g *gateway) connect(r *fakeRedis) *redis.Client {
-	r.SetRTT(time.Millisecond)
-	return r.Connect(func(o *redis.Options) {
-		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := r.Net.Dial(ctx, network, addr)
-			return gatewayConn{conn, g, g.epoch.Load()}, err
-		}
-	})
-}
-
-func TestClosedPooledConnectionsAreNoOutage(t *testing.T) {
-	onEachBackend(t, "pool", func(t *testing.T, nodes []*fakeRedis, _ func() *redislock.Locker) {
-		var g gateway
-		var clients []redislock.Client
-		for _, r := range nodes {
-			clients = append(clients, g.connect(r))
-		}
-		lk := nodes[0].lockerOn(clients[0])
-		if len(nodes) > 1 {
-			var err error
-			lk, err = redislock.NewQuorum(clients)
-			require.NoError(t, err)
-		}
-		forget := func() {
-			time.Sleep(time.Second)
-			for _, c := range clients {
-				fakeredis.Concurrently(10, func(int) { c.(*redis.Client).Ping(t.Context()) })
-			}
-			g.epoch.Add(1)
-		}
-		for _, wait := range []time.Duration{0, time.Second} {
-			forget()
-			lock, err := lk.Acquire(t.Context(), "a", time.Minute, redislock.WithWait(wait))
-			require.NoError(t, err)
-			forget()
-			require.NoError(t, lock.Extend(t.Context(), time.Minute))
-			forget()
-			_, err = lk.Inspect(t.Context(), "a")
-			require.NoError(t, err)
-			forget()
-			for _, err := range lk.List(t.Context(), "") {
-				require.NoError(t, err)
-			}
-			forget()
-			require.NoError(t, lock.Release(t.Context()))
-			time.Sleep(time.Minute)
-		}
-		require.Empty(t, nodes[0].Logged(""))
-	})
-}
-
-// Other callers keep the pool full, while a proxy hangs up on every lock request.
-func TestEndlessHangUpsAreAnOutage(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		client := r.Connect(func(o *redis.Options) { o.MinIdleConns = 5 })
-		r.SetRTT(time.Millisecond)
-		r.Net.Fail(opAcquire, memnet.CutRequest, 1000)
-		began := time.Now()
-		for _, wait := range []time.Duration{0, time.Minute} {
-			require.ErrorContains(t, waitingCalls["WithLock"](t.Context(), r.lockerOn(client), redislock.WithWait(wait)), "EOF")
-		}
-		require.Less(t, time.Since(began), time.Second)
-		time.Sleep(time.Minute)
-	})
-}
-
 // A cluster that is down may still serve reads, and refuse a script's writes.
 func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
 	onEachBackend(t, "writes", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
@@ -237,5 +141,24 @@ func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
 		require.Zero(t, info.Waiters)
 		require.NoError(t, holder.Release(t.Context()))
 		time.Sleep(time.Minute)
+	})
+}
+
+// With a waiter for another name, even a first request carries a ticket.
+func TestRefusedCallsLeaveNoCleanup(t *testing.T) {
+	onEachBackend(t, "loading", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		_, err := newLocker().TryAcquire(t.Context(), "a", time.Hour)
+		require.NoError(t, err)
+		lk := newLocker()
+		lineUp(t.Context(), lk)
+		time.Sleep(time.Second)
+		failFor(nodes, "", loadingReply, time.Minute)
+		for range 10 {
+			require.ErrorContains(t, lk.WithLock(t.Context(), "b", time.Minute, doNothing), loadingReply)
+		}
+		time.Sleep(2 * time.Minute)
+		for _, r := range nodes {
+			require.Zero(t, r.Requests(opRelease))
+		}
 	})
 }
