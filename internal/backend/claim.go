@@ -54,7 +54,8 @@ func (c *singleClaim) Acquire(ctx context.Context, a AcquireAttempt) (r protocol
 	}
 	r.Sent = call.Sent
 	c.mu.Lock()
-	c.present = c.present || r.Acquired
+	// After an error, the call's own outcome says whether it has left a ticket.
+	c.present = c.present || r.Acquired || err == nil && a.Ticket != ""
 	c.mu.Unlock()
 	switch {
 	case transport.MaybeExecuted(err):
@@ -110,7 +111,6 @@ func (c *singleClaim) trackUnanswered(call *transport.Call) {
 func (c *singleClaim) ticketSent(inbox string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.present = true
 	if inbox == protocol.NoInbox {
 		return
 	}

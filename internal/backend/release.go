@@ -38,6 +38,7 @@ func (c *singleClaim) releaseRequest(a ReleaseAttempt) transport.Request {
 
 	if a.Next.To != nil {
 		a.Next.To.(*singleClaim).ticketSent(a.Next.Inbox)
+		a.Next.To.Adopt() // it may give up before the reply says what it got
 		args.TTL = a.Next.TTL
 		args.Enqueue = a.Next.Inbox != protocol.NoInbox
 	}
