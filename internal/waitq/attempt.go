@@ -81,6 +81,10 @@ func (w *Waiter) expectGrant(inbox string, now time.Time) {
 // endAttempt records the result of w's attempt and schedules the next one. It
 // returns an error if w should stop waiting.
 func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now time.Time) error {
+	if err != nil && q.failures.since.IsZero() {
+		q.failures.since = w.asked
+	}
+	q.recordDowntime(now)
 	w.asked, w.admitted = time.Time{}, w.admitted && err == nil && r.Acquired
 	if err != nil {
 		q.contended = q.contended || r.Opposed || transport.IsMoving(err)

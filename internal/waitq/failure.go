@@ -10,10 +10,11 @@ import (
 
 // failures describes a queue's failed attempts since its last reply.
 type failures struct {
-	outage   error   // the latest error
-	waiter   *Waiter // the waiter that got it
-	repeated bool    // more than one attempt has failed
-	warned   bool    // the outage has been logged
+	since    time.Time // when the first one began
+	outage   error     // the latest error
+	waiter   *Waiter   // the waiter that got it
+	repeated bool      // more than one attempt has failed
+	warned   bool      // the outage has been logged
 
 	probe   *Waiter // the last waiter told to try after the head failed
 	healthy *Waiter // a probe that got a reply

@@ -100,6 +100,19 @@ func (q *Queue) recordMove(until, now time.Time) {
 	q.moved, q.load.stuck = now, false
 }
 
+// downtimeShare is the part of its time, one in this many, that a call must lose
+// to an outage for its miss to say nothing about the load. If any failed request
+// were enough, an occasional error would keep an overload from being noticed.
+const downtimeShare = 8
+
+// recordDowntime records for how long requests have been failing, if they are.
+func (q *Queue) recordDowntime(now time.Time) {
+	s, oldest := stall{q.failures.since, now}, q.waiters.first
+	if !s.from.IsZero() && s.cost(oldest) > q.downtime.cost(oldest) {
+		q.downtime = s
+	}
+}
+
 // recordHolder records the holder that Redis has reported. Local grants alone
 // would not show that the lock moves: if a round through all processes takes
 // longer than the oldest call has left, there are none.
@@ -122,7 +135,7 @@ func (q *Queue) recordExit(w *Waiter, now time.Time) {
 	}
 	// A miss needs no refusal. If Redis is slow, calls can pile up for a
 	// semaphore that is never full.
-	counts := !q.stall.excuses(w, now)
+	counts := !q.stall.excuses(w, now) && q.downtime.cost(w) <= now.Sub(w.joined)/downtimeShare
 	switch {
 	case w.served:
 		w.began, w.watched = now, counts && q.contended && w.RunsFunc && w.Done != nil

@@ -36,6 +36,7 @@ type Queue struct {
 	search     search
 	moved      time.Time // when the lock was last seen to have a new holder
 	stall      stall     // the longest that the oldest waiter has sat through
+	downtime   stall     // likewise, of those in which every request failed
 }
 
 // empty reports whether the queue can be discarded.

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,6 +64,7 @@ type openLoad struct {
 	factor         float64 // arrival rate as a multiple of the capacity
 	rtt, section   time.Duration
 	script         time.Duration // what each script takes; Redis runs one at a time
+	failEvery      int64         // one in this many requests to acquire gets an error
 	cycles         int           // for which calls arrive
 	jitter         bool          // sections are exponentially distributed
 	even           bool          // calls arrive at fixed intervals, at each process in turn
@@ -92,6 +94,15 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 				busy <- struct{}{}
 				time.Sleep(l.script)
 				<-busy
+				return ""
+			})
+		}
+		if l.failEvery > 0 {
+			var requests atomic.Int64
+			r.FailWith(func(op string) string {
+				if op == opAcquire && requests.Add(1)%l.failEvery == 0 {
+					return loadingReply
+				}
 				return ""
 			})
 		}
@@ -189,6 +200,16 @@ func TestOverloadKeepsThroughput(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Every call waits through some failed request.
+func TestOccasionalErrorsHideNoOverload(t *testing.T) {
+	t.Parallel()
+	l := openLoad{mode: mutexMode, processes: 1, factor: 3, rtt: time.Millisecond, section: 300 * time.Millisecond, cycles: 100}
+	clean := countOutcomes(l.run(t, limitedCalls["deadline"], always(2*time.Second)), isCompleted)
+	l.failEvery = 2
+	require.GreaterOrEqual(t, countOutcomes(l.run(t, limitedCalls["deadline"], always(2*time.Second)), isCompleted), clean*9/10)
+	require.Greater(t, clean, 80)
 }
 
 // Redis slows down until most calls time out before their reply. Every one that

@@ -132,6 +132,32 @@ func TestPoolRecoversFromSlowSpell(t *testing.T) {
 	})
 }
 
+func TestOutageBeginsNoOverload(t *testing.T) {
+	t.Parallel()
+	const outage = 3 * time.Second
+	for name, begin := range map[string]func(*fakeRedis){
+		"loading": func(r *fakeRedis) { failFor([]*fakeRedis{r}, "", loadingReply, outage) },
+		"down": func(r *fakeRedis) {
+			r.Net.Down()
+			time.AfterFunc(outage, r.Net.Up)
+		},
+	} {
+		for _, processes := range []int{1, 3} {
+			t.Run(fmt.Sprint(name, ", ", processes, " processes"), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, r *fakeRedis) {
+					fleet := pool{processes: processes, workers: 12 / processes, section: 100 * time.Millisecond, limit: 4 * time.Second}
+					p := fleet.start(r, limitedCalls["deadline"])
+					p.requireNormal(t, 3*time.Second)
+					begin(r)
+					failed, _ := p.during(func() { time.Sleep(outage + 2*time.Second) })
+					require.Positive(t, failed)
+					p.requireNormal(t, 12*time.Second)
+				})
+			})
+		}
+	}
+}
+
 func TestImpatientCallsFailNoOthers(t *testing.T) {
 	forEachPool(t, func(t *testing.T, p *runningPool, call limitedCall) {
 		failed, _ := p.during(func() {
