@@ -41,14 +41,14 @@ func (s *sender) send(batch []*Call) {
 //
 //   - NOSCRIPT, after a restart, a failover or SCRIPT FLUSH. Sending the source
 //     also caches the script again.
-//   - READONLY, until a new connection has given the same reply. A cluster
-//     client handles this itself.
+//   - READONLY, until a new connection has given the same reply. On a cluster,
+//     such a refusal is resent once, after a reload of the topology.
 //   - TRYAGAIN, for as long as [Request.Fallback] can drop keys.
 //
 // It also resends a [Request.Repeatable] request that met a dead connection.
 func (s *sender) exchange(batch []*Call) {
 	var pool StalePool
-	withSource := false
+	withSource, reloaded := false, false
 	lastAttempt := 0 // for READONLY; set at the first such reply
 	for attempt := 0; ; attempt++ {
 		if batch = slices.DeleteFunc(batch, (*Call).dropIfAbandoned); len(batch) == 0 {
@@ -56,6 +56,7 @@ func (s *sender) exchange(batch []*Call) {
 		}
 		cmds := s.roundTrip(batch, withSource)
 		var again []*Call
+		reload := false
 		sentSource, stale := withSource, pool.repeats(staleError(cmds))
 		for i, c := range batch {
 			reply, err := cmds[i].reply, cmds[i].err
@@ -69,6 +70,8 @@ func (s *sender) exchange(batch []*Call) {
 				lastAttempt = 0 // this attempt closed no connection
 			case demoted && attempt < lastAttempt:
 				again = append(again, c)
+			case s.cluster != nil && !reloaded && IsFromReplica(err):
+				again, reload = append(again, c), true
 			case HasState(err, "TRYAGAIN") && c.fallBack():
 				again = append(again, c)
 			case stale && c.Request.Repeatable && isHangUp(err):
@@ -77,6 +80,12 @@ func (s *sender) exchange(batch []*Call) {
 			default:
 				c.Finish(reply, c.Request.Script.nameCommand(err))
 			}
+		}
+		// A client that reads from replicas gets no redirect from a demoted
+		// primary, and its own reload comes too late for any retry.
+		if reload {
+			s.cluster.reload()
+			reloaded = true
 		}
 		batch = again
 	}

@@ -22,7 +22,9 @@ type failures struct {
 
 // Retryable reports whether to repeat a first attempt that failed with err. A
 // client that is connected to a replica should fail at once.
-func Retryable(err error) bool { return transport.IsTransient(err) && !transport.IsFromReplica(err) }
+func Retryable(err error) bool {
+	return transport.IsTransient(err) && !transport.HasState(err, "READONLY")
+}
 
 // attemptFailed schedules a retry, or returns err if w should stop waiting.
 // Once the lock has been seen held, or its slot moving, waiters sit out any error

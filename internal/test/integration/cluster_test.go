@@ -27,8 +27,6 @@ type clusterRig struct {
 
 	options []func(*redis.ClusterOptions)               // for each Locker's client
 	wrap    func(*redis.ClusterClient) redislock.Client // optional client wrapper
-
-	replicaReads bool // the options enable reads from replicas
 }
 
 func newClusterRig(t *testing.T) *clusterRig {

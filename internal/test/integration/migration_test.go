@@ -17,7 +17,6 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
-	"github.com/redislock/redislock/internal/transport"
 )
 
 // Locks and waiters survive slot migration and manual failover in a healthy
@@ -34,11 +33,22 @@ func TestServerClusterTopologyChangeUnderContention(t *testing.T) {
 			redisserver.Long(t)
 			t.Parallel()
 			c := newClusterRig(t)
-			c.replicaReads = replicaReads
 			c.options = append(c.options, func(o *redis.ClusterOptions) { o.RouteRandomly = replicaReads })
 			c.checkMove(t, func(t testing.TB, key string) { c.Failover(t, key) })
+			t.Run("first calls", c.firstCallsAfterFailover)
 		})
 	}
+}
+
+// Each Locker learns of the failover only from the reply to its call.
+func (c *clusterRig) firstCallsAfterFailover(t *testing.T) {
+	const name = "first calls"
+	idle := c.locker(t)
+	require.NoError(t, hold(t, idle, name, time.Hour).Release(t.Context()))
+	holder := hold(t, c.locker(t), name, time.Hour)
+	c.Failover(t, keyOf(name))
+	require.NoError(t, holder.Release(t.Context()))
+	require.NoError(t, idle.WithLock(t.Context(), name, time.Hour, func(context.Context, *redislock.Lock) error { return nil }))
 }
 
 func (c *clusterRig) checkMove(t *testing.T, move func(t testing.TB, key string)) {
@@ -106,9 +116,8 @@ func (c *clusterRig) moveUnderLoad(t *testing.T, move func(t testing.TB, key str
 					})
 					// A failover that gets no votes pauses the primary for 5s.
 					// That can outlast WithLock's wait for the release, which
-					// then continues in the background. With replica reads, the
-					// old primary refuses calls until the topology is reloaded.
-					if ctx.Err() == nil && !isReleaseTimeout(err) && !(c.replicaReads && transport.IsFromReplica(err)) {
+					// then continues in the background.
+					if ctx.Err() == nil && !isReleaseTimeout(err) {
 						assert.NoError(t, err)
 					}
 				}
