@@ -55,7 +55,9 @@ func (q *Quorum) identify() error {
 	for range q.nodes {
 		select {
 		case err := <-results:
-			if err != nil && !transport.IsTransient(err) {
+			// A refused certificate may show as a mere reset, so failing for it
+			// would make a program start only some of the time.
+			if err != nil && !transport.IsTransient(err) && !transport.IsCertificateRefused(err) {
 				return err
 			}
 		case <-ctx.Done():

@@ -120,7 +120,7 @@ func classOfCause(err error) Class {
 		return rejected
 	case own.As(err, &reply):
 		return classOfReply(reply.Error())
-	case own.As(err, new(*tls.CertificateVerificationError)):
+	case own.As(err, new(*tls.CertificateVerificationError)), IsCertificateRefused(err):
 		return rejected
 	case own.Is(err, redis.ErrClosed):
 		return Permanent | common
@@ -153,6 +153,8 @@ func classOfFailure(f Failure) (class Class) {
 		for _, part := range f.Parts() {
 			class |= Classify(part) & (maybeLate | Permanent)
 		}
+	case interface{ Unwrap() error }:
+		class = Classify(f.Unwrap()) & Permanent
 	}
 	if f.MaybeExecuted() {
 		class |= maybeExecuted

@@ -103,6 +103,16 @@ func TestErrorClassification(t *testing.T) {
 	require.False(t, MaybeExecuted(nil))
 }
 
+func TestOnlyAlertsAboutTheCertificateAreRejections(t *testing.T) {
+	const badRecordMAC, internalError = 20, 80
+	for _, alert := range []tls.AlertError{badRecordMAC, 40, 42, 43, 44, 45, 46, 48, 49, 51, internalError, 116} {
+		err := &net.OpError{Op: "remote error", Err: alert}
+		passes := alert == badRecordMAC || alert == internalError
+		require.Equal(t, !passes, IsRejected(err), "%v", err)
+		require.Equal(t, passes, MaybeExecuted(err), "%v", err)
+	}
+}
+
 func TestMaybeCollateral(t *testing.T) {
 	for _, err := range []error{io.EOF, errWork, &net.OpError{Op: "read", Err: errWork}} {
 		require.True(t, MaybeCollateral(err), "%v", err)
