@@ -24,34 +24,22 @@ import (
 //
 // Acquire returns within 50 ms of the end of ctx. The error then matches
 // ctx.Err(), and also [ErrNotAcquired] if the lock was last seen held. A failed
-// call leaves no lock behind. It removes its place in the queue, and any lock
-// that it was granted meanwhile. That happens before it returns if there is
-// time, and otherwise in the background, where it is retried through an outage;
-// see [Locker.Drain].
+// call leaves no lock behind. If need be, it cleans up in the background; see
+// [Locker.Drain].
 //
 // Calls on one Locker are served in order of arrival, and Lockers take turns.
-// The exception is overload, when calls keep running out of time although the
-// lock keeps changing hands. A call with little time left may then be passed
-// over, for the sake of calls that can still use the lock. It still waits until
-// its limit. An overload ends after 10 seconds, and begins again only if calls
-// still run out of time.
+// The manual's page on [waiting] has the exceptions, such as overload.
 //
-// A release hands the lock directly to the next waiter, and tells it through
-// pub/sub. The waiter also checks Redis when the holder's lease ends, and at
-// least once per [WithPollInterval]. If Redis denies subscriptions, it polls. A
-// wait with a deadline or WithWait checks shortly before it ends. So it does
-// not fail on a name that has been free for a tenth of its limit, or for 250 ms
-// if that is longer.
-//
-// Server errors such as WRONGTYPE, NOPERM, OOM and READONLY are returned at
-// once. A first request that fails in transit is sent up to three times, not
-// counting those that meet a pooled connection which has been closed. Once
-// Acquire has seen the lock held, or its Cluster slot moving, it keeps waiting
-// through outages, rejected credentials and error replies that it does not know.
+// If Redis is unavailable, Acquire returns the error after at most a few quick
+// attempts. But once it has seen the lock held, or its Cluster slot moving, it
+// waits through outages. Final errors such as WRONGTYPE, NOPERM and OOM always
+// end the call.
 //
 // An invalid name returns [ErrInvalidName] and a ttl below [MinTTL] returns
 // [ErrInvalidTTL], without contacting Redis. Every method caps ttl at 100
 // years.
+//
+// [waiting]: https://github.com/redislock/redislock/blob/main/docs/waiting.md
 func (lk *Locker) Acquire(ctx context.Context, name string, ttl time.Duration, opts ...AcquireOption) (*Lock, error) {
 	return lk.acquire(ctx, name, ttl, lk.opts.plain.with(opts))
 }
@@ -129,6 +117,7 @@ func (lk *Locker) newAcquisition(ctx context.Context, op, name string, ttl time.
 	lk.opts.warnOfBareNumbers(opts.bare)
 	keys, err := lk.keysFor(name)
 	keys.Shared = opts.shared
+	name = lk.naming.NameOf(keys.Lock) // a copy, since events outlive the call
 	a := &acquisition{lk: lk, resumes: op == opResume, opts: opts, observed: lk.opts.observer.observe(ctx, name, keys.Lock)}
 	a.claim = lk.backend.Claim(protocol.Spec{Keys: keys, TTL: min(ttl, protocol.MaxLease), Metadata: opts.metadata, Limit: opts.limit})
 	a.Spec = a.claim.LockSpec()

@@ -28,7 +28,7 @@ func (lk *Locker) Inspect(ctx context.Context, name string) (Info, error) {
 	if err == nil {
 		var r protocol.InspectReply
 		if r, err = lk.backend.Inspect(ctx, protocol.Inspection{Keys: &keys}); err == nil {
-			return newInfo(r, name), nil
+			return newInfo(r, lk.naming.NameOf(keys.Lock)), nil
 		}
 	}
 	return Info{}, lk.requestFailed(opInspect, keys.Lock, err)
@@ -63,6 +63,7 @@ const listBatch = 64
 // inspects several names concurrently, and remembers the matching names until
 // the iteration ends.
 func (lk *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, error] {
+	pattern = strings.Clone(pattern)
 	return func(yield func(Info, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -78,7 +79,7 @@ func (lk *Locker) List(ctx context.Context, pattern string) iter.Seq2[Info, erro
 				}
 			}
 			if err != nil {
-				yield(Info{}, &Error{Op: opList, Key: lk.opts.prefix + pattern, Err: err})
+				yield(Info{}, &Error{Op: opList, Key: lk.naming.KeyOf(pattern), Err: err})
 				return
 			}
 		}
@@ -217,7 +218,7 @@ func (lk *Locker) remove(ctx context.Context, op, name string, script *transport
 		return Info{}, lk.requestFailed(op, keys.Lock, err)
 	}
 	lk.promptHolders(keys.Lock, was.Value)
-	info := newInfo(was, name)
+	info := newInfo(was, lk.naming.NameOf(keys.Lock))
 	info.Token = ""
 	return info, nil
 }

@@ -330,7 +330,7 @@ func checkLength(s string, limit int) error {
 // keysFor validates name and returns its keys.
 func (lk *Locker) keysFor(name string) (protocol.Keys, error) {
 	if err := checkLength(name, MaxName); err != nil {
-		return protocol.Keys{Lock: lk.opts.prefix + name}, err
+		return protocol.Keys{Lock: lk.naming.KeyOf(name)}, err
 	}
 	keys, err := lk.naming.KeysFor(name)
 	if err != nil {

@@ -46,7 +46,7 @@ func (lk *Locker) Once(ctx context.Context, name string, tick time.Time, ttl tim
 		panic("redislock: Once(nil): a function is needed")
 	}
 	if err := checkOnce(tick, lk.opts.withLock.with(opts)); err != nil {
-		return false, &Error{Op: opOnce, Key: lk.opts.prefix + name, Err: notRunError{err}}
+		return false, &Error{Op: opOnce, Key: lk.naming.KeyOf(name), Err: notRunError{err}}
 	}
 	due := protocol.Tick(tick.UnixMilli())
 	err = lk.WithLock(ctx, name, ttl, func(held context.Context, lock *Lock) error {

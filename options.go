@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,6 +83,7 @@ func newOptions(opts []Option) *options {
 // may be empty. Lockers exclude each other only if they use the same prefix,
 // server and database.
 func WithPrefix(prefix string) Option {
+	prefix = strings.Clone(prefix)
 	return func(o *options) { o.prefix = prefix }
 }
 
@@ -211,6 +214,7 @@ func WithNodeTimeout(d time.Duration) Option {
 // A call cannot undo a default [WithShared] or [WithLimit], though it can set
 // another limit.
 func WithDefaults(opts ...AcquireOption) Option {
+	opts = slices.Clone(opts)
 	return func(o *options) { o.plain, o.withLock = o.plain.with(opts), o.withLock.with(opts) }
 }
 
@@ -378,6 +382,7 @@ func WithNewToken() AcquireOption {
 // bytes; more than [MaxMetadata] fail with [ErrInvalidMetadata]. Resume keeps
 // the existing metadata.
 func WithMetadata(metadata string) AcquireOption {
+	metadata = strings.Clone(metadata) // cleanup may need it after the call
 	return func(o *acquireOptions) { o.metadata = metadata }
 }
 

@@ -3,6 +3,7 @@ package redislock
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -32,7 +33,7 @@ func (lk *Locker) Resume(ctx context.Context, name, token string, ttl time.Durat
 	if err != nil {
 		return nil, err
 	}
-	lock, err := a.resume(ctx, token)
+	lock, err := a.resume(ctx, strings.Clone(token))
 	if err != nil {
 		err = a.failed(err)
 	}

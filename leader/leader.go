@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -58,7 +59,7 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 		panic("leader: New(nil): a Locker is needed")
 	}
 	opts = append(slices.Clip(opts), access.ForTerm.(redislock.AcquireOption))
-	return &Election{locker: locker, name: name, ttl: ttl, opts: opts}
+	return &Election{locker: locker, name: strings.Clone(name), ttl: ttl, opts: opts}
 }
 
 // Run campaigns until ctx ends, and then returns ctx.Err(). It calls lead each

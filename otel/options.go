@@ -1,6 +1,8 @@
 package redislockotel
 
 import (
+	"slices"
+
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
@@ -50,6 +52,7 @@ func WithMeterProvider(provider metric.MeterProvider) Option {
 // WithAttributes adds attributes to all spans and metrics. Repeated uses
 // accumulate.
 func WithAttributes(attributes ...attribute.KeyValue) Option {
+	attributes = slices.Clone(attributes)
 	return func(c *config) { c.attributes = append(c.attributes, attributes...) }
 }
 

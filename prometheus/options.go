@@ -1,6 +1,9 @@
 package redislockprom
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // An Option configures [NewCollector].
 type Option func(*options)
@@ -30,6 +33,7 @@ func WithNameLabel(f func(name string) string) Option {
 // 1 ms to two hours. It panics if the bounds are not strictly increasing.
 func WithWaitBuckets(seconds ...float64) Option {
 	mustIncrease("WithWaitBuckets", seconds)
+	seconds = slices.Clone(seconds)
 	return func(o *options) { o.waitBuckets = seconds }
 }
 
@@ -38,6 +42,7 @@ func WithWaitBuckets(seconds ...float64) Option {
 // if the bounds are not strictly increasing.
 func WithHoldBuckets(seconds ...float64) Option {
 	mustIncrease("WithHoldBuckets", seconds)
+	seconds = slices.Clone(seconds)
 	return func(o *options) { o.holdBuckets = seconds }
 }
 

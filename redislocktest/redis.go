@@ -166,7 +166,7 @@ func (r *Redis) hold(name string, opts ...redislock.AcquireOption) error {
 	if earlier := r.held[name]; len(earlier) > 0 && earlier[0].Err() != nil {
 		delete(r.held, name) // Lose and Advance end all of them
 	}
-	r.held[name] = append(r.held[name], lock)
+	r.held[lock.Name()] = append(r.held[name], lock)
 	return r.rival.Drain(ctx) // for the servers beyond the majority
 }
 
@@ -181,7 +181,7 @@ func (r *Redis) Free(name string) {
 	if len(held) == 0 {
 		r.t.Fatalf("redislocktest: Free(%q): Hold has not taken it", name)
 	}
-	r.held[name] = held[1:]
+	r.held[held[0].Name()] = held[1:]
 	if err := r.release(held[0]); err != nil {
 		r.t.Fatalf("redislocktest: Free(%q): Hold has taken it, and Lose or Advance has ended that: %v", name, err)
 	}

@@ -81,6 +81,15 @@ type Naming struct {
 	Clustered bool // all keys of a lock must share a slot
 }
 
+// KeyOf returns the lock key of name. The key never shares memory with name,
+// which a framework such as Fiber overwrites once its handler has returned.
+func (n Naming) KeyOf(name string) string {
+	if n.Prefix == "" { // concatenation would not copy
+		return strings.Clone(name)
+	}
+	return n.Prefix + name
+}
+
 // NameOf returns the name that a lock key belongs to.
 func (n Naming) NameOf(lock string) string { return lock[len(n.Prefix):] }
 
@@ -93,7 +102,7 @@ var (
 // KeysFor returns the keys of name. If the name is invalid, it returns the reason
 // and sets only Keys.Lock.
 func (n Naming) KeysFor(name string) (Keys, error) {
-	keys := Keys{Lock: n.Prefix + name}
+	keys := Keys{Lock: n.KeyOf(name)}
 	tagged := hasHashTag(keys.Lock)
 	switch {
 	case name == "":
