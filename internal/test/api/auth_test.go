@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -134,7 +135,7 @@ func TestWaitersSurviveHandshakeFailures(t *testing.T) {
 		lock, err := locker().TryAcquire(ctx, "a", time.Minute, redislock.WithWatchdog())
 		require.NoError(t, err)
 		waiter := waitFor(ctx, locker(), "a", time.Minute, redislock.WithMetadata("stays"))
-		leaves, cancel := context.WithCancel(ctx)
+		leaves, cancel := sibling.WithCancel(ctx)
 		leaver := waitFor(leaves, locker(), "a", time.Minute, redislock.WithMetadata("leaves"))
 		time.Sleep(time.Second)
 		tickets := func(metadata string) (n int) {

@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -128,7 +129,7 @@ func TestCancelWhileScriptIsResent(t *testing.T) {
 		r.WarmUpWithLatency()
 		for i := range 20 {
 			require.NoError(t, r.Admin.ScriptFlush(t.Context()).Err())
-			ctx, cancel := context.WithTimeout(t.Context(), fakeredis.RTT+fakeredis.RTT/2)
+			ctx, cancel := sibling.WithTimeout(t.Context(), fakeredis.RTT+fakeredis.RTT/2)
 			_, err := lk.TryAcquire(ctx, fmt.Sprint(i), time.Minute)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			cancel()

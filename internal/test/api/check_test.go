@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestCanceledCheckReturnsAndLeavesNothing(t *testing.T) {
@@ -19,7 +20,7 @@ func TestCanceledCheckReturnsAndLeavesNothing(t *testing.T) {
 		r.SetRTT(100 * time.Millisecond)
 		lk := r.locker(redislock.WithObserver(func(_ context.Context, e redislock.Event) { t.Errorf("event %v", e) }))
 		for limit, done := time.Duration(0), false; !done; limit += 70 * time.Millisecond {
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			ctx, cancel := sibling.WithTimeout(t.Context(), limit)
 			start := time.Now()
 			_, err := lk.Check(ctx)
 			cancel()

@@ -15,6 +15,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -26,7 +27,7 @@ func timeOutAcquires(t *testing.T, lk *redislock.Locker, n int, pause, deadline,
 	defer calls.Wait()
 	for i := range n {
 		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			ctx, cancel := sibling.WithTimeout(t.Context(), deadline)
 			defer cancel()
 			_, err := lk.TryAcquire(ctx, fmt.Sprint("n", i), ttl)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -67,7 +68,7 @@ func TestMassCancellationLeavesNoTickets(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		for i := range locks {
 			calls.Go(func() {
 				_, err := waiters.Acquire(ctx, fmt.Sprint("n", i), time.Hour)
@@ -97,7 +98,7 @@ func TestMassCancellationLeavesNoLocks(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				r.AddLatency()
 				lk := r.lockerOn(r.Connect(options, func(o *redis.Options) { o.PoolSize = 2 }))
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				fakeredis.Concurrently(300, func(i int) {
 					time.Sleep(time.Duration(i) * fakeredis.RTT / 100)
@@ -156,7 +157,7 @@ func TestCleanupRetriesFor15Seconds(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk := r.locker()
 				r.Net.Fail(opAcquire, memnet.LoseReply, 1) // the script still runs
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 				defer cancel()
 				time.AfterFunc(5*time.Millisecond, r.Net.Stall)
 				_, err := lk.TryAcquire(ctx, "a", time.Hour)
@@ -177,7 +178,7 @@ func TestCleanupWaitsForUnreachableServer(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.locker()
 		r.Net.Fail(opAcquire, memnet.LoseReply, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		time.AfterFunc(5*time.Millisecond, r.Net.Down)
 		_, err := lk.TryAcquire(ctx, "a", time.Hour)
@@ -196,7 +197,7 @@ func TestVeryLateAcquireIsCleanedUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ReadTimeout = -1 }))
 		arrive := r.Net.Delay(opAcquire)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, err := lk.TryAcquire(ctx, "a", time.Hour)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -220,13 +221,13 @@ func TestGrantDuringCleanupIsReleased(t *testing.T) {
 		require.NoError(t, err)
 		_, err = holder.TryAcquire(t.Context(), "b", time.Hour)
 		require.NoError(t, err)
-		others, leave := context.WithCancel(t.Context())
+		others, leave := sibling.WithCancel(t.Context())
 		defer leave()
 		go func() { _, _ = waiters.Acquire(others, "b", time.Hour) }() // keeps the inbox open
 		time.Sleep(time.Second)
 
 		arrive := r.Net.Delay(opAcquire)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		_, err = waiters.Acquire(ctx, "a", time.Hour)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -258,7 +259,7 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 		var calls sync.WaitGroup
 		for i := range 5000 {
 			calls.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 				defer cancel()
 				_, _ = lk.TryAcquire(ctx, fmt.Sprint("n", i), time.Hour)
 			})
@@ -292,7 +293,7 @@ func TestQuorumCleanupIsPerNode(t *testing.T) {
 		var calls sync.WaitGroup
 		for i := range 2000 {
 			calls.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 30*time.Millisecond)
 				defer cancel()
 				_, err := lk.TryAcquire(ctx, fmt.Sprint("n", i), time.Hour)
 				require.Error(t, err)
@@ -486,7 +487,7 @@ func TestTicketQueuedByReleaseIsWithdrawn(t *testing.T) {
 		other := waitFor(t.Context(), r.lockerOn(r.Connect()), "a", time.Hour)
 		time.Sleep(time.Second)
 		require.NotEmpty(t, r.QueueKeys())
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		defer cancel()
 		attemptsBefore := r.Requests(opAcquire)
 		waiter := waitFor(ctx, owner, "a", time.Hour)
@@ -575,7 +576,7 @@ func TestRevivedTicketCostsOneTTL(t *testing.T) {
 		const ttl = 10 * time.Second
 		lk, holder := r.lockerOn(r.Connect()), r.acquire("a", time.Hour)
 		keepInboxOpen(t, r, lk)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waitFor(ctx, lk, "a", ttl)
 		synctest.Wait()
 		tickets, err := r.ZMembers("{lock:a}:queue")

@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -251,7 +252,7 @@ func TestTurnsGoOnAfterLossyFailover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newTwoPrimaries(t)
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				var inside, turns, fence atomic.Int64
 				work := func(_ context.Context, lock *redislock.Lock) error {

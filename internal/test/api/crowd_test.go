@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // The tests in this file count what a crowd of waiting processes costs a server.
@@ -178,7 +179,7 @@ func TestCostOfWaitingWriters(t *testing.T) {
 			require.ErrorIs(c, err, redislock.ErrNotAcquired)
 		})
 		c.measure("a waiter that gives up", few, func() {
-			ctx, cancel := context.WithCancel(c.Context())
+			ctx, cancel := sibling.WithCancel(c.Context())
 			c.join(ctx)
 			cancel()
 		})

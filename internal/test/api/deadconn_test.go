@@ -18,6 +18,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // A gateway forgets idle connections, which then fail at their next use. Over TLS,
@@ -142,7 +143,7 @@ func TestClosedPooledConnectionsDelayNoWaiterOrCleanup(t *testing.T) {
 		for _, r := range nodes {
 			require.NoError(t, r.Client.Set(t.Context(), "lock:a", "other", time.Hour).Err())
 		}
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := lineUp(ctx, lk)
 		forget()
 		time.Sleep(5 * time.Second)

@@ -12,6 +12,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // whileHolding runs f inside WithLock.
@@ -49,7 +50,7 @@ func TestNestedAcquireReportsDeadlock(t *testing.T) {
 			_, err := lk.TryAcquire(ctx, "a", time.Minute)
 			requireFailure(t, err, opAcquire, "lock:a", redislock.ErrNotAcquired)
 			whileHolding(t, lk, ctx, "b", func(ctx context.Context, _ *redislock.Lock) {
-				limited, cancel := context.WithTimeout(ctx, time.Minute)
+				limited, cancel := sibling.WithTimeout(ctx, time.Minute)
 				defer cancel()
 				requireDeadlock(limited, "a")
 				requireDeadlock(limited, "b")
@@ -153,7 +154,7 @@ func TestOnlyWithLockReturnsErrNotRun(t *testing.T) {
 		"held": {redislock.ErrNotAcquired, time.Minute, func(r *fakeRedis) context.Context { r.TakeOver("lock:a"); return r.T.Context() }},
 		"TTL":  {redislock.ErrInvalidTTL, 0, func(r *fakeRedis) context.Context { return r.T.Context() }},
 		"ctx": {context.Canceled, time.Minute, func(r *fakeRedis) context.Context {
-			ctx, cancel := context.WithCancel(r.T.Context())
+			ctx, cancel := sibling.WithCancel(r.T.Context())
 			cancel()
 			return ctx
 		}},

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // durationOptions lists the options that require a positive duration.
@@ -185,7 +186,7 @@ func (c unenforcedDeadline) Deadline() (time.Time, bool) { return c.deadline, tr
 func TestShortestPollIntervalIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := r.locker(redislock.WithPollInterval(1)).Acquire(ctx, "a", time.Minute)
 		require.ErrorIs(t, err, redislock.ErrNotAcquired)

@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -30,7 +31,7 @@ func TestEveryErrorNamesOperationKeyAndOneCause(t *testing.T) {
 		return err
 	}
 	ended := func(t *testing.T) context.Context {
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		return ctx
 	}
@@ -56,7 +57,7 @@ func TestEveryErrorNamesOperationKeyAndOneCause(t *testing.T) {
 		}},
 		"acquire: held until ctx ended": {opAcquire, []error{redislock.ErrNotAcquired, context.DeadlineExceeded}, func(t *testing.T, r *fakeRedis) error {
 			r.TakeOver("lock:a")
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			_, err := r.locker().Acquire(ctx, "a", time.Minute)
 			return err
@@ -231,7 +232,7 @@ func TestRequestTimeoutIsNotContextError(t *testing.T) {
 					lock, err := lk.TryAcquire(t.Context(), "held", time.Hour)
 					require.NoError(t, err)
 					r.Net.Stall()
-					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+					ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 					defer cancel()
 					err = do(ctx, lk, lock)
 					fakeredis.RequireNotContextError(t, err)
@@ -253,7 +254,7 @@ func TestDialTimeoutIsNotContextError(t *testing.T) {
 		for kind, newContext := range map[string]func() (context.Context, context.CancelFunc){
 			"no deadline": func() (context.Context, context.CancelFunc) { return context.Background(), func() {} },
 			"long": func() (context.Context, context.CancelFunc) {
-				return context.WithTimeout(context.Background(), time.Hour)
+				return sibling.WithTimeout(context.Background(), time.Hour)
 			},
 		} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
@@ -562,7 +563,7 @@ var calls = map[string]func(ctx context.Context, lk *redislock.Locker, lock *red
 var contexts = map[string]func(parent context.Context, after time.Duration) (context.Context, context.CancelFunc){
 	"deadline": context.WithTimeout,
 	"cancel": func(parent context.Context, after time.Duration) (context.Context, context.CancelFunc) {
-		ctx, cancel := context.WithCancel(parent)
+		ctx, cancel := sibling.WithCancel(parent)
 		time.AfterFunc(after, cancel)
 		return ctx, cancel
 	},
@@ -663,7 +664,7 @@ func TestAbandonedAcquisitionLeavesNoKey(t *testing.T) {
 
 func TestReleaseIsSentWithCanceledContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		lock := r.acquire("a", time.Hour)
 		r.Net.SetLatency(func() time.Duration { return 5 * time.Millisecond })
@@ -676,7 +677,7 @@ func TestReleaseContinuesInBackground(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lock := r.acquire("a", time.Hour)
 		r.Net.Stall()
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		var err error
 		require.LessOrEqual(t, fakeredis.Elapsed(func() { err = lock.Release(ctx) }), 50*time.Millisecond)
@@ -702,7 +703,7 @@ func TestCancelDuringBackoffReturnsContextError(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk := r.locker()
 				lock := r.acquire("held", time.Hour)
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				r.cutEveryRequest()
 				time.AfterFunc(time.Millisecond, cancel)
 				err := call(ctx, lk, lock)
@@ -766,7 +767,7 @@ func TestUnenforcedDeadlineDoesNotHang(t *testing.T) {
 		lk := r.lockerOn(r.Connect(func(o *redis.Options) { o.ContextTimeoutEnabled = true; o.MaxRetries = -1 }))
 		_, err := lk.TryAcquire(t.Context(), "warm", time.Minute)
 		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		r.Net.Stall()
 		defer r.Net.Unstall()
@@ -784,7 +785,7 @@ func TestWaiterSurvivesOverloadedServer(t *testing.T) {
 		t.Run(text, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				holder := r.acquire("a", time.Hour)
-				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				waiter := waitFor(ctx, r.locker(redislock.WithPollInterval(time.Second)), "a", time.Minute)
 				time.Sleep(10 * time.Second)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // takeForeign gives the lock to a holder that ignores the queue, as another
@@ -115,7 +116,7 @@ func TestPollingDetectsDeletedLocalLock(t *testing.T) {
 func TestPollingBacksOffToPollInterval(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.takeForeign(time.Hour)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := waitFor(ctx, r.locker(), "a", time.Hour)
 		time.Sleep(2 * defaultPollInterval)
 		begin := r.Requests(opAcquire)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -65,7 +66,7 @@ func TestGrantWaitsForAttemptInFlight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				holder := r.acquire("a", time.Hour)
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				waiter := waitFor(ctx, r.lockerOn(r.Connect()), "a", time.Hour)
 				synctest.Wait()
@@ -183,7 +184,7 @@ func TestCancelRacingHandoffServesNextWaiter(t *testing.T) {
 					r.SetRTT(rtt)
 					lockers := []*redislock.Locker{r.locker(), r.lockerOn(r.Connect()), r.lockerOn(r.Connect())}
 					holder := r.acquireWith(lockers[0], "a", time.Hour)
-					ctx, cancel := context.WithCancel(t.Context())
+					ctx, cancel := sibling.WithCancel(t.Context())
 					first := waitFor(ctx, lockers[process.first], "a", time.Hour)
 					time.Sleep(time.Second)
 					second := waitFor(t.Context(), lockers[process.second], "a", time.Hour)

@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // addPrefixHook makes client prefix the keys of scripts and turn their arguments
@@ -130,7 +131,7 @@ func TestKeyRewritingHookInRetriesAndCleanup(t *testing.T) {
 		require.False(t, r.Exists("t:lock:a"))
 
 		r.Net.Fail(opAcquire, memnet.LoseReply, 1)
-		bounded, cancel := context.WithTimeout(ctx, time.Second)
+		bounded, cancel := sibling.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err = lk.TryAcquire(bounded, "a", time.Minute)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -210,7 +211,7 @@ func TestUnbatchedRequestKeepsContextValues(t *testing.T) {
 		h := &tenantRecorder{}
 		client.AddHook(h)
 		lk := r.lockerOn(client)
-		limited, cancel := context.WithCancel(context.WithValue(t.Context(), tenantKey{}, "A"))
+		limited, cancel := sibling.WithCancel(context.WithValue(t.Context(), tenantKey{}, "A"))
 		defer cancel()
 		for _, ctx := range []context.Context{limited, context.WithoutCancel(limited)} {
 			h.seen = nil

@@ -12,13 +12,14 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // An attempt that was sent during a stall may succeed after its waiter has left.
 func TestWaiterHonorsContextDuringStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", 2*time.Second)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := waitFor(ctx, r.locker(), "a", time.Hour)
 		time.Sleep(time.Second)
 		r.Net.Stall()

@@ -14,6 +14,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestEveryNameWorksOnOneNode(t *testing.T) {
@@ -74,7 +75,7 @@ func TestClusterAcceptsSingleSlotNames(t *testing.T) {
 					dialed.Store(true)
 					return nil, memnet.ErrRefused
 				}), redislock.WithPrefix(""))
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				_, err := lk.TryAcquire(ctx, name, time.Minute)
 				require.Error(t, err)

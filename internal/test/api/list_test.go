@@ -15,6 +15,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // listed collects the results of List, and fails if a name appears twice.
@@ -135,7 +136,7 @@ func TestListEndsWithAnError(t *testing.T) {
 				for i := range 200 {
 					require.NoError(t, r.Set("lock:"+strconv.Itoa(i), "theirs"))
 				}
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				var last error
 				elements := 0
@@ -251,7 +252,7 @@ func TestQuorumListNeedsMajorityForEmptyResult(t *testing.T) {
 		errs := errorsOf(t.Context())
 		require.Len(t, errs, 1)
 		require.ErrorIs(t, errs[0], memnet.ErrRefused)
-		ended, cancel := context.WithCancel(t.Context())
+		ended, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		errs = errorsOf(ended)
 		require.Len(t, errs, 1)

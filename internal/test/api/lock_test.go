@@ -22,6 +22,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestNewRejectsUnusableClients(t *testing.T) {
@@ -89,7 +90,7 @@ func TestLockOutlivesAcquireContext(t *testing.T) {
 	for _, name := range []string{"Acquire", "TryAcquire"} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				lock, err := acquirers[name](r.locker(), ctx, "a", 3*time.Second, redislock.WithWatchdog())
 				require.NoError(t, err)
@@ -427,7 +428,7 @@ func TestExtendsAreSerialized(t *testing.T) {
 		go func() { first <- lock.Extend(t.Context(), time.Hour) }()
 		synctest.Wait()
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var err error
 		require.Equal(t, time.Second, fakeredis.Elapsed(func() { err = lock.Extend(ctx, time.Minute) }))
@@ -678,7 +679,7 @@ func TestWithLockReturnsPromptlyDuringStall(t *testing.T) {
 		for kind, outage := range outages {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
-					ctx, cancel := context.WithCancel(t.Context())
+					ctx, cancel := sibling.WithCancel(t.Context())
 					defer cancel()
 					var err error
 					took := fakeredis.Elapsed(func() {

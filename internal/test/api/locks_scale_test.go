@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 	"github.com/redislock/redislock/internal/window"
 )
@@ -156,7 +157,7 @@ func TestLargeSetIsReleasedAfterItsCallReturns(t *testing.T) {
 	names := numberedNames(6 * window.Size)
 	for name, call := range map[string]func(*testing.T, *fakeRedis, *redislock.Locker){
 		"canceled AcquireAll": func(t *testing.T, _ *fakeRedis, lk *redislock.Locker) {
-			ctx, cancel := context.WithTimeout(t.Context(), 55*time.Millisecond)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 55*time.Millisecond)
 			defer cancel()
 			start := time.Now()
 			_, err := lk.AcquireAll(ctx, names, time.Hour)
@@ -173,7 +174,7 @@ func TestLargeSetIsReleasedAfterItsCallReturns(t *testing.T) {
 		},
 		"canceled Release": func(t *testing.T, r *fakeRedis, lk *redislock.Locker) {
 			locks := r.all(lk, names, time.Hour)
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := sibling.WithCancel(t.Context())
 			cancel()
 			took := fakeredis.Elapsed(func() { require.ErrorIs(t, locks.Release(ctx), context.Canceled) })
 			require.LessOrEqual(t, took, 50*time.Millisecond)
@@ -202,7 +203,7 @@ func TestLargeSetIsReleasedAfterItsCallReturns(t *testing.T) {
 func TestAcquireAllFailsIfLeasesCannotBeKept(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.WarmUpWithLatency()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		_, err := r.locker().AcquireAll(ctx, numberedNames(4*window.Size), 2*fakeredis.RTT)
 		require.ErrorContains(t, err, "lease had ended")
@@ -238,7 +239,7 @@ func TestSharedSetsWaitAndExcludeWriters(t *testing.T) {
 	for limit, option := range map[int32]redislock.AcquireOption{2: redislock.WithLimit(2), readers: redislock.WithShared()} {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
 			r.SetRTT(time.Millisecond)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			lockers := []*redislock.Locker{r.locker(), r.lockerOn(r.Connect())}
 			var inside atomic.Int32 // every set contains "c"

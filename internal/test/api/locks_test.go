@@ -18,6 +18,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // acquiredAll is the result of a call of AcquireAll.
@@ -75,7 +76,7 @@ func TestAcquireAllRejectsBadArgumentsWithoutTraffic(t *testing.T) {
 		lk := r.locker()
 		holder, err := lk.TryAcquire(t.Context(), "a", time.Hour) // a valid call would block
 		require.NoError(t, err)
-		ended, cancel := context.WithCancel(t.Context())
+		ended, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		for name, c := range map[string]struct {
 			names []string
@@ -228,7 +229,7 @@ func TestAcquireAllIsNotStarvedByBusyNames(t *testing.T) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				names := []string{"a", "b", "c", "d"}[:n]
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				longest, done := r.rivals(ctx, names, 3, 10*time.Millisecond)
 				time.Sleep(100 * time.Millisecond)
 				lk := r.lockerOn(r.Connect())
@@ -252,7 +253,7 @@ func TestOverlappingSetsAreExclusiveAndLive(t *testing.T) {
 		r.Net.SetLatency(func() time.Duration { return time.Millisecond })
 		const section, rounds = 10 * time.Millisecond, 5
 		inside := map[string]*atomic.Int32{"a": {}, "b": {}, "c": {}, "d": {}}
-		rivalry, cancel := context.WithCancel(t.Context())
+		rivalry, cancel := sibling.WithCancel(t.Context())
 		longest, rivals := r.rivals(rivalry, []string{"a", "b", "c", "d"}, 1, time.Millisecond)
 		shared := r.locker()
 		var slowest atomic.Int64
@@ -322,7 +323,7 @@ func TestFailedAcquireAllLeavesNoLocks(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
 					holder := r.acquire(taken, time.Hour)
 					r.Net.SetLatency(func() time.Duration { return time.Millisecond })
-					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 					defer cancel()
 					start := time.Now()
 					got := <-waitForAll(ctx, r.locker(), abc, time.Minute, append(c.opts, redislock.WithMinHold(time.Hour))...)
@@ -387,7 +388,7 @@ func TestAcquireAllWaitsOutAnOutage(t *testing.T) {
 func TestAcquireAllReportsOutageWhenCanceled(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("b", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		waiter := waitForAll(ctx, r.locker(), abc, time.Minute)
 		time.Sleep(time.Minute)
@@ -410,7 +411,7 @@ func TestAcquireAllIsAtomicUnderCancellation(t *testing.T) {
 			holder, err := lk.TryAcquire(t.Context(), abc[i%3], time.Minute)
 			require.NoError(t, err)
 			time.AfterFunc(5*time.Millisecond, func() { _ = holder.Release(context.Background()) })
-			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*200*time.Microsecond)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Duration(i)*200*time.Microsecond)
 			if i%5 == 0 {
 				r.Net.Fail(opAcquire, memnet.LoseReply, 1)
 			}
@@ -668,7 +669,7 @@ func TestLocksReleaseReturnsPromptlyWhenCanceled(t *testing.T) {
 		names := numberedNames(20)
 		locks := r.all(r.locker(), names, time.Minute)
 		r.Net.Stall()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		took := fakeredis.Elapsed(func() { require.ErrorIs(t, locks.Release(ctx), context.DeadlineExceeded) })
 		require.LessOrEqual(t, took, time.Second+50*time.Millisecond)
@@ -722,7 +723,7 @@ func TestWithLocksAlwaysReleases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				var err error
 				var recovered any
@@ -770,7 +771,7 @@ func TestWithLocksLimitsReleaseTime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				names := numberedNames(10)
 				var returned time.Time
@@ -945,7 +946,7 @@ func TestObserverGoexitReleasesSet(t *testing.T) {
 func TestWithLocksCanceledDuringRefresh(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		a, b := r.acquire("a", time.Hour), r.acquire("b", time.Hour)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		defer cancel()
 		lk, result := r.lockerOn(r.Connect()), make(chan error, 1)
 		go func() {
@@ -1002,7 +1003,7 @@ func TestCanceledSetSpendsOneGracePeriod(t *testing.T) {
 		defer r.Net.Delay(opRelease)()
 		defer r.Net.Unstall()
 		time.AfterFunc(150*time.Millisecond, r.Net.Stall)
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
 		require.Less(t, fakeredis.Elapsed(func() {
 			_, err := r.locker().AcquireAll(ctx, []string{"a", "b"}, time.Minute)

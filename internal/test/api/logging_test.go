@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func withLogHook(log *fakeredis.Log, before func(slog.Record)) redislock.Option {
@@ -104,7 +105,7 @@ func TestWaitForLoggerEndsWithContext(t *testing.T) {
 		lock, err := r.locker(withBlockedLogger(t, r.Log)).TryAcquire(t.Context(), "a", time.Minute)
 		require.NoError(t, err)
 		r.TakeOver("lock:a")
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		took := fakeredis.Elapsed(func() { require.ErrorIs(t, lock.Release(ctx), redislock.ErrNotHeld) })
 		require.LessOrEqual(t, took, 150*time.Millisecond)
@@ -140,7 +141,7 @@ func TestBlockedLoggerDoesNotDelayHookPanicError(t *testing.T) {
 		client := r.Connect()
 		lk := r.lockerOn(client, withBlockedLogger(t, r.Log))
 		client.AddHook(clienthook.Before(func(...redis.Cmder) { panic("no") }))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var err error
 		took := fakeredis.Elapsed(func() { _, err = lk.TryAcquire(ctx, "a", time.Minute) })

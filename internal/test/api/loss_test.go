@@ -13,6 +13,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -238,7 +239,7 @@ func TestErrReportsLossFoundByRelease(t *testing.T) {
 			require.ErrorIs(t, err, redislock.ErrReleased)
 		},
 		"canceled Release": func(t *testing.T, l *redislock.Lock) {
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := sibling.WithCancel(t.Context())
 			cancel()
 			require.ErrorIs(t, l.Release(ctx), context.Canceled)
 		},

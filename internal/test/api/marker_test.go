@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -163,7 +163,7 @@ func TestWaitersAreServedInOrderWhenMarkerExpires(t *testing.T) {
 
 func TestCanceledWaiterPreservesMarker(t *testing.T) {
 	eachMarker(t, func(t *testing.T, r *fakeRedis, _ *redislock.Lock, value string, left time.Duration) {
-		ctx, cancel := context.WithTimeout(t.Context(), left/2)
+		ctx, cancel := sibling.WithTimeout(t.Context(), left/2)
 		defer cancel()
 		_, err := r.locker().Acquire(ctx, "a", time.Hour)
 		require.ErrorIs(t, err, redislock.ErrNotAcquired)

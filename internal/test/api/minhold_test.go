@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // requireKept checks that a minimum hold keeps the name "a" taken for left.
@@ -227,7 +228,7 @@ func TestFailedAcquisitionIgnoresMinHold(t *testing.T) {
 	t.Run("abandoned", func(t *testing.T) {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
 			r.Net.Fail(opAcquire, memnet.LoseReply, 1)
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer cancel()
 			_, err := r.locker().Acquire(ctx, "a", time.Minute, redislock.WithMinHold(time.Hour))
 			require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -315,7 +316,7 @@ func TestWaitersAreServedWhenMinHoldEnds(t *testing.T) {
 				lock, err := all[0].TryAcquire(t.Context(), "a", ttl, redislock.WithMinHold(minHold))
 				require.NoError(t, err)
 				granted := time.Now()
-				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				entered := make(chan time.Time, len(lockers))
 				var wg sync.WaitGroup

@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // eventRecorder records the events of an observer.
@@ -97,14 +98,14 @@ func TestLockHasOneFinalEvent(t *testing.T) {
 		}},
 		"in the background": {kind: redislock.EventReleased, run: func(t *testing.T, r *fakeRedis, lk *redislock.Locker, lock *redislock.Lock) {
 			arrive := r.Net.Delay(opRelease)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			require.ErrorIs(t, lock.Release(ctx), context.DeadlineExceeded)
 			arrive()
 		}},
 		"not held in the background": {kind: redislock.EventNotHeld, err: redislock.ErrNotHeld, run: func(t *testing.T, r *fakeRedis, lk *redislock.Locker, lock *redislock.Lock) {
 			arrive := r.Net.Delay(opRelease)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			require.ErrorIs(t, lock.Release(ctx), context.DeadlineExceeded)
 			r.TakeOver("lock:a")
@@ -177,7 +178,7 @@ func TestLockHasOneFinalEvent(t *testing.T) {
 		"revoked, found in the background": {kind: redislock.EventRevoked, err: redislock.ErrLost, text: "revoked", run: func(t *testing.T, r *fakeRedis, lk *redislock.Locker, lock *redislock.Lock) {
 			r.revoke("a")
 			arrive := r.Net.Delay(opRelease)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			require.ErrorIs(t, lock.Release(ctx), context.DeadlineExceeded)
 			arrive()
@@ -355,7 +356,7 @@ func TestEventRefused(t *testing.T) {
 		w := &eventRecorder{}
 		lk := r.locker(w.option())
 		r.TakeOver("lock:a")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		calls := map[error]func() error{
 			redislock.ErrNotAcquired: func() error { _, err := lk.TryAcquire(t.Context(), "a", time.Minute); return err },
@@ -391,7 +392,7 @@ func TestObserverContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		w := &eventRecorder{}
 		lk := r.locker(w.option())
-		ctx, cancel := context.WithCancel(context.WithValue(t.Context(), valueKey{}, "acquire"))
+		ctx, cancel := sibling.WithCancel(context.WithValue(t.Context(), valueKey{}, "acquire"))
 		lock, err := lk.Acquire(ctx, "a", time.Minute)
 		require.NoError(t, err)
 		require.NoError(t, lock.Extend(context.WithValue(t.Context(), valueKey{}, "extend"), time.Minute))
@@ -434,7 +435,7 @@ func TestEventUndone(t *testing.T) {
 		w := &eventRecorder{}
 		lk := r.locker(w.option(), redislock.WithPrefix("p:"))
 		arrive := r.Net.DelayReply(opAcquire)
-		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), valueKey{}, "acquire"), time.Second)
+		ctx, cancel := sibling.WithTimeout(context.WithValue(t.Context(), valueKey{}, "acquire"), time.Second)
 		defer cancel()
 		_, err := lk.Acquire(ctx, "a", time.Minute)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -511,7 +512,7 @@ func TestEventPolling(t *testing.T) {
 		lk := r.lockerOn(r.Connect(), w.option())
 		r.acquire("a", time.Hour)
 		for range 2 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, err := lk.Acquire(ctx, "a", time.Minute)
 			require.ErrorIs(t, err, redislock.ErrNotAcquired)
@@ -679,7 +680,7 @@ func TestObserverCountsHeldLocks(t *testing.T) {
 		for name := range 8 {
 			wg.Go(func() {
 				for range 20 {
-					ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond+rand.N(100*time.Millisecond))
+					ctx, cancel := sibling.WithTimeout(t.Context(), time.Millisecond+rand.N(100*time.Millisecond))
 					if lock, err := lk.Acquire(ctx, fmt.Sprint(name%4), 20*time.Millisecond, redislock.WithWatchdog(), redislock.WithMaxHold(50*time.Millisecond)); err == nil {
 						var both sync.WaitGroup
 						for range 2 {

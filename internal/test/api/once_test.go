@@ -14,6 +14,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 const tickKey = "{lock:a}:tick:fence:queue"
@@ -138,7 +139,7 @@ func TestOnceRecordsDespiteFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				r.Net.Fail("tick", memnet.CutReply, 1)
 				ran, err := runTick(ctx, r.locker(), 1, func() { fault(r, cancel) })
@@ -168,7 +169,7 @@ func TestOnceRecordsNothingAfterLoss(t *testing.T) {
 
 func TestOnceBoundsRecordingAfterItsContextEnds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		began := time.Now()
 		ran, err := runTick(ctx, r.locker(), 1, func() {
 			r.Net.Fail("tick", memnet.CutRequest, 1000)

@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -24,12 +25,12 @@ type limitedCall func(ctx context.Context, lk *redislock.Locker, limit time.Dura
 
 var limitedCalls = map[string]limitedCall{
 	"deadline": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error {
-		ctx, cancel := context.WithTimeout(ctx, limit)
+		ctx, cancel := sibling.WithTimeout(ctx, limit)
 		defer cancel()
 		return lk.WithLock(ctx, "a", time.Minute, work, opts...)
 	},
 	"cancel": func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, opts ...redislock.AcquireOption) error {
-		ctx, cancel := context.WithCancel(ctx)
+		ctx, cancel := sibling.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(limit, cancel).Stop()
 		return lk.WithLock(ctx, "a", time.Minute, work, opts...)
@@ -110,7 +111,7 @@ func (l openLoad) run(t *testing.T, call limitedCall, limit func(arrival int) ti
 		for range l.processes {
 			lockers = append(lockers, r.lockerOn(r.Connect()))
 		}
-		ctx, stop := context.WithCancel(t.Context())
+		ctx, stop := sibling.WithCancel(t.Context())
 		random, began, cycle := rand.New(rand.NewPCG(1, 2)), time.Now(), l.rtt+l.section
 		var calls sync.WaitGroup
 		if l.stall > 0 {
@@ -379,7 +380,7 @@ func TestLateCallLetsOtherProcessesGoFirst(t *testing.T) {
 				r.overload(lk)
 				time.Sleep(c.calm)
 				held := r.acquire("a", time.Minute)
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				first := waitFor(ctx, lk, "a", time.Minute)
 				time.Sleep(time.Millisecond)

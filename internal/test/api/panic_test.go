@@ -18,6 +18,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/clienthook"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -238,7 +239,7 @@ func (m *mock) process(cmd redis.Cmder) error {
 func TestReflectionBasedMockWorks(t *testing.T) {
 	for name, ctx := range map[string]func(*testing.T) (context.Context, context.CancelFunc){
 		"deadline": func(t *testing.T) (context.Context, context.CancelFunc) {
-			return context.WithTimeout(t.Context(), time.Second)
+			return sibling.WithTimeout(t.Context(), time.Second)
 		},
 		"no deadline": func(*testing.T) (context.Context, context.CancelFunc) { return context.Background(), func() {} },
 	} {

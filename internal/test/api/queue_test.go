@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // refuseSubscriptions simulates a user without channel permissions.
@@ -26,7 +27,7 @@ func (r *fakeRedis) refuseSubscriptions() {
 // takeTurnsFor contends for one name for d, and returns the number of critical
 // sections that each Locker completed.
 func takeTurnsFor(t *testing.T, d time.Duration, goroutines int, lockers ...*redislock.Locker) []int {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := sibling.WithTimeout(t.Context(), d)
 	defer cancel()
 	counts := make([]int, len(lockers))
 	var mu sync.Mutex

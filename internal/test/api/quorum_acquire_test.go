@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -194,7 +195,7 @@ func TestQuorumHandsBackMinority(t *testing.T) {
 func TestQuorumCleansUpCanceledAcquisition(t *testing.T) {
 	for n := range 3 { // n+1 nodes are silent
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := sibling.WithCancel(t.Context())
 			for _, r := range q.nodes[:n+1] {
 				r.Net.Fail(opAcquire, memnet.LoseReply, 1)
 			}
@@ -299,7 +300,7 @@ func TestQuorumWaitersOutlastOutage(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.nodes[0].TakeOver("lock:a")
 		q.nodes[1].Net.Down() // no caller can get a majority
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, err := q.Acquire(ctx, "a", time.Minute)
 		require.ErrorIs(t, err, context.DeadlineExceeded)

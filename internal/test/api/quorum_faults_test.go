@@ -14,6 +14,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -56,7 +57,7 @@ func TestQuorumExclusionUnderFaults(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			inQuorum(t, []int{3, 3, 4, 5}[seed%4], func(t *testing.T, q *fakeQuorum) {
-				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 30*time.Second)
 				defer cancel()
 				var f exclusionChecker
 				var wg sync.WaitGroup
@@ -87,7 +88,7 @@ func TestQuorumExclusionUnderFaults(t *testing.T) {
 func TestQuorumRevokeNeverMakesTwoHolders(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.addJitter()
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		var f exclusionChecker
 		var wg sync.WaitGroup

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/redlock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -173,7 +173,7 @@ func TestQuorumFailedTryBlamesNoHealthyNode(t *testing.T) {
 		for i := range 20 { // the backoff is random
 			ctx, cancel := t.Context(), func() {}
 			if i%2 == 0 {
-				ctx, cancel = context.WithTimeout(ctx, 80*time.Millisecond)
+				ctx, cancel = sibling.WithTimeout(ctx, 80*time.Millisecond)
 			}
 			_, err := q.TryAcquire(ctx, fmt.Sprint(i), time.Minute)
 			requireNoQuorum(t, err, 0, 2)

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestQuorumReleaseCleansUpLateVote(t *testing.T) {
@@ -186,7 +186,7 @@ func TestQuorumReleaseAwaitsSlowNodeOnlyAtShutdown(t *testing.T) {
 			lock := q.acquire("a", time.Minute)
 			synctest.Wait()
 			time.AfterFunc(slow, q.nodes[2].Net.Delay(opRelease))
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := sibling.WithCancel(t.Context())
 			defer cancel()
 			if shutdown {
 				cancel()

@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestQuorumSharedOperations(t *testing.T) {
@@ -241,7 +242,7 @@ func TestQuorumReadersOfOneProcessEnterTogether(t *testing.T) {
 	for _, section := range []time.Duration{0, 20 * time.Millisecond} {
 		t.Run(section.String(), func(t *testing.T) {
 			inDegradedQuorum(t, 2, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
-				ctx, stop := context.WithCancel(t.Context())
+				ctx, stop := sibling.WithCancel(t.Context())
 				var writer sync.WaitGroup
 				defer writer.Wait()
 				defer stop()

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // stallFor makes all nodes silent for d, as a busy machine does.
@@ -67,7 +67,7 @@ func TestQuorumAcquireReportsSilentMajority(t *testing.T) {
 func TestQuorumHandsOffWhileAllNodesAreSlow(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		holder := q.acquire("a", time.Hour, asReader)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		waiter := waitFor(ctx, q.locker(), "a", time.Minute)
 		time.Sleep(time.Second)

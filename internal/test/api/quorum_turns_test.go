@@ -20,6 +20,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -120,7 +121,7 @@ func (l *turnLog) loop(ctx context.Context, t *testing.T, lockers []*redislock.L
 
 // canceledAfter returns a context that ends after d but has no deadline.
 func canceledAfter(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := sibling.WithCancel(t.Context())
 	time.AfterFunc(d, cancel)
 	return ctx
 }
@@ -377,7 +378,7 @@ func TestQuorumKeepsServingUnderOverload(t *testing.T) {
 			var wg sync.WaitGroup
 			for i := 0; ctx.Err() == nil; i++ {
 				wg.Go(func() {
-					ctx, cancel := context.WithTimeout(ctx, timeout)
+					ctx, cancel := sibling.WithTimeout(ctx, timeout)
 					defer cancel()
 					_ = lockers[i%processes].WithLock(ctx, "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
 						if transport.Sleep(ctx, 8*time.Millisecond) && time.Since(began) > warmUp {

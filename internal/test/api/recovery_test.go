@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -209,7 +210,7 @@ func TestDistantPoolRecoversFromOneTimeout(t *testing.T) {
 func TestPoolOfSetsKeepsPlainOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		withSet := func(ctx context.Context, lk *redislock.Locker, limit time.Duration, work lockFunc, _ ...redislock.AcquireOption) error {
-			ctx, cancel := context.WithCancel(ctx)
+			ctx, cancel := sibling.WithCancel(ctx)
 			defer cancel()
 			defer time.AfterFunc(limit, cancel).Stop()
 			return lk.WithLocks(ctx, []string{"a", "b"}, time.Minute, func(ctx context.Context, _ *redislock.Locks) error {

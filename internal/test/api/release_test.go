@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -53,14 +54,14 @@ func TestUnconfirmedReleaseEndsHandle(t *testing.T) {
 			},
 			"ctx that never ends": func(_ *testing.T, lock *redislock.Lock) error { return lock.Release(context.Background()) },
 			"ctx ends meanwhile": func(t *testing.T, lock *redislock.Lock) error {
-				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 50*time.Millisecond)
 				defer cancel()
 				err := lock.Release(ctx)
 				require.ErrorIs(t, err, context.DeadlineExceeded)
 				return err
 			},
 			"ctx has ended": func(t *testing.T, lock *redislock.Lock) error {
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				cancel()
 				err := lock.Release(ctx)
 				require.ErrorIs(t, err, context.Canceled)
@@ -171,7 +172,7 @@ func TestUnsentReleaseDoesNotHideLoss(t *testing.T) {
 		require.NoError(t, err)
 		r.Net.Down()
 		time.Sleep(2 * time.Second)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		requireFailure(t, lock.Release(ctx), opRelease, "lock:a", context.Canceled)
 		requireReleased(t, r, lock)
@@ -269,7 +270,7 @@ func TestWithLockBoundsWaitForRelease(t *testing.T) {
 			}
 			t.Run(fmt.Sprintf("%s/endless ctx %t", name, endless), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
-					ctx, cancel := context.WithCancel(t.Context())
+					ctx, cancel := sibling.WithCancel(t.Context())
 					defer cancel()
 					if endless {
 						ctx = context.Background()
@@ -348,7 +349,7 @@ func TestDelayedHandoffToDepartedWaiterIsCleanedUp(t *testing.T) {
 		lk := r.locker()
 		lock, err := lk.TryAcquire(t.Context(), "a", time.Hour)
 		require.NoError(t, err)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := waitFor(ctx, lk, "a", time.Hour)
 		time.Sleep(10 * time.Millisecond)
 		arrive := r.DelayReleases()

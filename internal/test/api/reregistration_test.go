@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/clienthook"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // subscribeFrozenInbox imitates a process that is subscribed but never responds.
@@ -178,7 +178,7 @@ func TestCancelDuringReregistrationLeavesNothing(t *testing.T) {
 		r.acquire("a", time.Hour)
 		r.queueFrozenWaiters(3)
 		lk := r.lockerOn(r.Connect())
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := waitFor(ctx, lk, "a", time.Hour)
 		time.Sleep(time.Second)
 		r.Del("lock:a")

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"testing"
 	"time"
 	"unsafe"
@@ -9,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // requestBuffers hand out strings as Fiber does: without a copy, and valid only
@@ -61,7 +61,7 @@ func TestQueueAndCleanupOutliveTheCallersStrings(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		var c requestBuffers
 		holder, lk := r.acquire("a", time.Hour), r.locker(redislock.WithPrefix(""))
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		first := waitFor(ctx, lk, c.param("lock:a"), time.Hour, redislock.WithMetadata(c.param("host")))
 		time.Sleep(time.Second)
 		second := waitFor(t.Context(), lk, "lock:a", time.Hour)

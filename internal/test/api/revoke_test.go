@@ -15,6 +15,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // removals are the calls that take a lock from its holder.
@@ -391,7 +392,7 @@ func TestRepeatedOrDelayedRemovalSparesNextHolder(t *testing.T) {
 		require.Equal(t, next.lock.Token(), r.Value("lock:a"))
 
 		arrive := r.Net.Delay(op)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, err = remove(r.operator(), ctx, "a")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -413,7 +414,7 @@ func TestRemovalDuringOutage(t *testing.T) {
 		requireFailure(t, err, op, "lock:a")
 		r.Net.Up()
 		r.Net.Stall()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		took := fakeredis.Elapsed(func() { _, err = remove(r.operator(), ctx, "a") })
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -555,7 +556,7 @@ func TestWithLockReportsRevocation(t *testing.T) {
 func TestCleanupFreesRevokedLock(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.Fail(opAcquire, memnet.LoseReply, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		waiting := waitFor(ctx, r.locker(), "a", time.Hour)
 		synctest.Wait()
@@ -573,7 +574,7 @@ func TestRevokeNeverMakesTwoHolders(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return rand.N(10 * time.Millisecond) })
-		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 40*time.Second)
 		defer cancel()
 		var mu sync.Mutex
 		last, holders := ctx, 0

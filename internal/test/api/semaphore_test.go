@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -39,13 +40,13 @@ func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
 			}
 			return nil
 		}
-		ctx, stop := context.WithCancel(t.Context())
+		ctx, stop := sibling.WithCancel(t.Context())
 		arrivals := rand.New(rand.NewPCG(1, 2))
 		var calls sync.WaitGroup
 		for end := time.Now().Add(maxSections * cycle); time.Now().Before(end); {
 			lk := lockers[arrivals.IntN(len(lockers))]
 			calls.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, 4*section)
+				ctx, cancel := sibling.WithTimeout(ctx, 4*section)
 				defer cancel()
 				_ = lk.WithLock(ctx, "a", time.Minute, work, redislock.WithLimit(limit))
 			})
@@ -72,7 +73,7 @@ func TestBusySemaphoreYieldsToPollingProcesses(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 			return nil
 		}
-		ctx, stop := context.WithCancel(t.Context())
+		ctx, stop := sibling.WithCancel(t.Context())
 		var workers sync.WaitGroup
 		defer workers.Wait()
 		defer stop()
@@ -210,12 +211,12 @@ func TestSemaphoreKeepsServingUnderOverload(t *testing.T) {
 			for range processes {
 				lockers = append(lockers, r.locker())
 			}
-			ctx, stop := context.WithCancel(t.Context())
+			ctx, stop := sibling.WithCancel(t.Context())
 			var inside, done atomic.Int32
 			var calls sync.WaitGroup
 			for i, end := 0, time.Now().Add(period); time.Now().Before(end); i++ {
 				calls.Go(func() {
-					ctx, cancel := context.WithTimeout(ctx, timeout)
+					ctx, cancel := sibling.WithTimeout(ctx, timeout)
 					defer cancel()
 					_ = lockers[i%processes].WithLock(ctx, "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {
 						assert.LessOrEqual(t, inside.Add(1), int32(limit))

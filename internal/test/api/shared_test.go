@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 var asReader = redislock.WithShared()
@@ -130,7 +131,7 @@ func TestBusyReadersDoNotPassQueuedWriter(t *testing.T) {
 		// The first calls wait for this lease, and subscribe meanwhile.
 		_, err := newLocker().TryAcquire(t.Context(), "a", 50*rtt)
 		require.NoError(t, err)
-		ctx, stop := context.WithTimeout(t.Context(), 2*time.Second)
+		ctx, stop := sibling.WithTimeout(t.Context(), 2*time.Second)
 		var reading sync.WaitGroup
 		defer reading.Wait()
 		defer stop()
@@ -173,7 +174,7 @@ func TestBusyReadersDoNotPassQueuedWriter(t *testing.T) {
 func TestReadersEnterWhenTheWriterGivesUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour, asReader)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		lineUp(ctx, r.locker())
 		reader := lineUp(t.Context(), r.locker(), asReader)
 		require.Empty(t, reader)

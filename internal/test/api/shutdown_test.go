@@ -13,6 +13,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -58,7 +59,7 @@ func TestShutdownLeavesNothingBehind(t *testing.T) {
 				for phase := range time.Duration(12) {
 					inBubble(t, func(t *testing.T, r *fakeRedis) {
 						r.SetRTT(c.rtt)
-						ctx, cancel := context.WithCancel(t.Context())
+						ctx, cancel := sibling.WithCancel(t.Context())
 						time.AfterFunc(10*c.rtt+phase*c.rtt/4, cancel)
 						fakeredis.Concurrently(c.processes, func(int) {
 							client := r.Connect()
@@ -118,7 +119,7 @@ func TestRollingRestartLeavesNoGap(t *testing.T) {
 			var calls sync.WaitGroup
 			for transport.Sleep(ctx, section*replicas/5) {
 				calls.Go(func() {
-					ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+					ctx, cancel := sibling.WithTimeout(ctx, 200*time.Millisecond)
 					defer cancel()
 					_ = lk.WithLock(ctx, "a", time.Hour, work)
 				})
@@ -151,7 +152,7 @@ func TestCanceledCallWaitsForHandoffThatRunsLate(t *testing.T) {
 		held := r.acquireWith(lk, "a", time.Hour)
 		time.AfterFunc(20*time.Millisecond, r.Net.Delay("release"))
 		time.AfterFunc(5*time.Millisecond, func() { _ = held.Release(t.Context()) })
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, err := lk.Acquire(ctx, "a", time.Hour)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -175,7 +176,7 @@ func TestDrainWaitsOutAnOutage(t *testing.T) {
 			r.Net.Down()
 			return nil
 		}))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		requireFailure(t, lk.Drain(ctx), "drain", "lock:", context.DeadlineExceeded)
 		r.Net.Up()
@@ -188,7 +189,7 @@ func TestDrainReturnsWhileLockerIsBusy(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.SetRTT(10 * time.Millisecond)
 		lk := r.locker()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var workers sync.WaitGroup
 		for i := range 8 {
@@ -225,7 +226,7 @@ func TestDrainWaitsForSlowestQuorumNode(t *testing.T) {
 func TestQuorumDrainNeedsCleanMajority(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		drain := func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
 			return q.Drain(ctx)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // These tests use ContextTimeoutEnabled, with which go-redis closes a
@@ -141,7 +142,7 @@ func (h *rejectingHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
 // calls unblock much later.
 func (r *fakeRedis) requireInTime(lk *redislock.Locker, unblock func()) {
 	time.AfterFunc(time.Second, unblock)
-	ctx, cancel := context.WithTimeout(r.T.Context(), 100*time.Millisecond)
+	ctx, cancel := sibling.WithTimeout(r.T.Context(), 100*time.Millisecond)
 	defer cancel()
 	var err error
 	require.LessOrEqual(r.T, fakeredis.Elapsed(func() { _, err = lk.TryAcquire(ctx, "b", time.Minute) }), 150*time.Millisecond)
@@ -237,7 +238,7 @@ func TestCancelInFlightReturnsPromptly(t *testing.T) {
 					lock, err := lk.TryAcquire(t.Context(), "a", time.Minute)
 					require.NoError(t, err)
 					r.Net.Stall()
-					ctx, cancel := context.WithCancel(t.Context())
+					ctx, cancel := sibling.WithCancel(t.Context())
 					time.AfterFunc(after, cancel)
 					require.LessOrEqual(t, fakeredis.Elapsed(func() { err = call(ctx, lk, lock) }), after+50*time.Millisecond)
 					require.ErrorIs(t, err, context.Canceled)
@@ -256,7 +257,7 @@ func TestStallClosesNoConnection(t *testing.T) {
 		t.Run(stall.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lk, w, _ := r.warmLocker()
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				defer cancel()
 				cycles := func() {
 					var calls sync.WaitGroup
@@ -373,7 +374,7 @@ func TestOverloadWithDeadlinesClosesNoConnection(t *testing.T) {
 		var calls sync.WaitGroup
 		for range 1000 {
 			calls.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 200*time.Millisecond)
 				defer cancel()
 				_ = lk.WithLock(ctx, "a", time.Minute, func(context.Context, *redislock.Lock) error {
 					time.Sleep(2 * time.Millisecond)

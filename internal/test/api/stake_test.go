@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 const (
@@ -121,7 +122,7 @@ func TestWithdrawalOutlastsRefusedWrites(t *testing.T) {
 	onEachBackend(t, "writes", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
 		holder, err := newLocker().TryAcquire(t.Context(), "a", time.Hour)
 		require.NoError(t, err)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		lk := newLocker()
 		waiter := lineUp(ctx, lk)
 		for _, r := range nodes {

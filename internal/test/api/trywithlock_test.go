@@ -9,6 +9,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // tryUnrun calls TryWithLock for the name "a", and fails if fn is called.
@@ -79,7 +80,7 @@ func TestTryWithLockReportsOtherFailures(t *testing.T) {
 			_, _ = lk.TryWithLock(t.Context(), "a", time.Minute, nil)
 		})
 		require.ErrorIs(t, tryUnrun(t.Context(), t, lk, redislock.WithMaxHold(0)), redislock.ErrInvalidTTL)
-		ended, cancel := context.WithCancel(t.Context())
+		ended, cancel := sibling.WithCancel(t.Context())
 		cancel()
 		require.ErrorIs(t, tryUnrun(ended, t, lk), context.Canceled)
 		require.ErrorIs(t, lk.WithLock(t.Context(), "a", time.Minute, func(ctx context.Context, _ *redislock.Lock) error {

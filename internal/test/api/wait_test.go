@@ -21,6 +21,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -78,7 +79,7 @@ func TestWaitIsNotLimitedByTTL(t *testing.T) {
 		start := time.Now()
 		holder := r.acquire("a", time.Second, redislock.WithWatchdog())
 		time.AfterFunc(3*time.Second, func() { _ = holder.Release(context.Background()) })
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		got := <-waitFor(ctx, r.locker(), "a", time.Second)
 		require.NoError(t, got.err)
@@ -123,7 +124,7 @@ func TestCanceledWaitMatchesBothErrors(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		holder := r.acquire("a", time.Hour)
 		lk := r.locker()
-		deadline, cancelDeadline := context.WithTimeout(t.Context(), time.Second)
+		deadline, cancelDeadline := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancelDeadline()
 		bare, cancelBare := context.WithCancelCause(t.Context())
 		defer cancelBare(nil)
@@ -153,13 +154,13 @@ func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
 	rounds := redisserver.Rounds(250, 1000)
 	races := map[string]func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration){
 		"free lock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
+			ctx, cancel := sibling.WithTimeout(t.Context(), after)
 			defer cancel()
 			lock, err := lk.Acquire(ctx, "a", time.Minute)
 			requireLockOrError(t, r, lock, err)
 		},
 		"TryAcquire": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
+			ctx, cancel := sibling.WithTimeout(t.Context(), after)
 			defer cancel()
 			lock, err := lk.TryAcquire(ctx, "a", time.Minute)
 			requireLockOrError(t, r, lock, err)
@@ -167,7 +168,7 @@ func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
 		"released lock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
 			holder, err := lk.TryAcquire(t.Context(), "a", time.Minute)
 			require.NoError(t, err)
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond+after)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 20*time.Millisecond+after)
 			defer cancel()
 			waiter := waitFor(ctx, lk, "a", time.Minute)
 			time.Sleep(rand.N(20 * time.Millisecond))
@@ -176,7 +177,7 @@ func TestCancelRacingGrantLeaksNoLock(t *testing.T) {
 			requireLockOrError(t, r, got.lock, got.err)
 		},
 		"WithLock": func(t *testing.T, r *fakeRedis, lk *redislock.Locker, after time.Duration) {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
+			ctx, cancel := sibling.WithTimeout(t.Context(), after)
 			defer cancel()
 			ran := false
 			err := lk.WithLock(ctx, "a", time.Minute, func(_ context.Context, lock *redislock.Lock) error {
@@ -284,7 +285,7 @@ func TestOnlyQueueHeadPolls(t *testing.T) {
 	const waiting = 20 * time.Second
 	attempts := func(waiters int) (requests int) {
 		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := sibling.WithCancel(t.Context())
 			lk := r.locker()
 			r.acquire("a", time.Hour)
 			first := waitFor(ctx, lk, "a", time.Minute)
@@ -312,7 +313,7 @@ func TestQueuesAreIndependent(t *testing.T) {
 		lk := r.locker()
 		r.acquire("a", time.Hour)
 		b := r.acquire("b", time.Hour)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		stuck := waitFor(ctx, lk, "a", time.Minute)
 		free := waitFor(t.Context(), lk, "b", time.Minute)
 		time.Sleep(time.Second)
@@ -327,7 +328,7 @@ func TestTryAcquireDoesNotQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.locker()
 		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		waiter := waitFor(ctx, lk, "a", time.Minute)
 		time.Sleep(time.Second)
 		require.Zero(t, fakeredis.Elapsed(func() {
@@ -496,7 +497,7 @@ func TestServerErrorSurfacesFromAWaiter(t *testing.T) {
 func TestPollIntervalCapsBackoff(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 4*time.Second)
 		defer cancel()
 		<-waitFor(ctx, r.locker(redislock.WithPollInterval(20*time.Millisecond)), "a", time.Minute)
 		require.GreaterOrEqual(t, r.Requests(opAcquire), 200)
@@ -612,7 +613,7 @@ func TestSkippedWaiterIsNotified(t *testing.T) {
 func TestSkippedWaiterRetriesImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.TakeOver("lock:a")
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, cancel := sibling.WithCancel(t.Context())
 		lk := r.locker()
 		done := make(chan struct{})
 		go func() {
@@ -665,7 +666,7 @@ func TestPanicInAcquireDequeuesWaiter(t *testing.T) {
 				client.AddHook(panicOnce{executed: executed, done: new(atomic.Bool)})
 				_, err := lk.Acquire(context.Background(), "a", time.Minute)
 				require.ErrorContains(t, err, "panicked")
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				lock, err := lk.Acquire(ctx, "a", time.Minute)
 				require.NoError(t, err)
@@ -703,7 +704,7 @@ func TestCancelDuringHandoff(t *testing.T) {
 				lk := r.locker()
 				lock, err := lk.TryAcquire(t.Context(), "a", time.Hour)
 				require.NoError(t, err)
-				ctx, cancel := context.WithCancel(t.Context())
+				ctx, cancel := sibling.WithCancel(t.Context())
 				waiter := waitFor(ctx, lk, "a", time.Hour)
 				time.Sleep(time.Second)
 				arrive := delay(r.Net, opRelease)

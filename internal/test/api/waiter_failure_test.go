@@ -18,6 +18,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -139,7 +140,7 @@ func TestStallFailsAllWaitersTogether(t *testing.T) {
 		start := time.Now()
 		var waiters []<-chan acquired
 		for range 50 {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
 			waiters = append(waiters, waitFor(ctx, lk, "a", time.Minute))
 		}
@@ -211,7 +212,7 @@ func TestRejectedWaiterDoesNotBlockQueue(t *testing.T) {
 		client.AddHook(&q)
 		lk := r.lockerOn(client)
 		holder := r.acquire("a", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		a := waitFor(tenantContext(ctx, "A"), lk, "a", time.Minute)
 		c := waitFor(tenantContext(ctx, "C"), lk, "a", time.Minute)
@@ -244,7 +245,7 @@ func TestWaiterErrorOmitsOtherCallersErrors(t *testing.T) {
 		client.AddHook(&q)
 		lk := r.lockerOn(client, redislock.WithPollInterval(100*time.Millisecond))
 		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		waiters := map[string]<-chan acquired{}
 		for _, name := range []string{"A", "B", "C"} {
@@ -269,7 +270,7 @@ func TestRequestsSurvivePoisonedBatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.Net.SetLatency(func() time.Duration { return 5 * time.Millisecond })
 		lk := r.lockerOn(r.Connect(closeOnPoison, func(o *redis.Options) { o.MaxRetries = -1 }))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		done := make(chan struct{})
 		var poisoners, others sync.WaitGroup

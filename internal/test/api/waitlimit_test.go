@@ -15,6 +15,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -145,7 +146,7 @@ func TestTryAcquireAndResumeIgnoreWaitLimit(t *testing.T) {
 func TestDeadlineBeforeWaitLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.Equal(t, time.Second, fakeredis.Elapsed(func() {
 			_, err := r.locker().Acquire(ctx, "a", time.Minute, redislock.WithWait(time.Minute))
@@ -364,7 +365,7 @@ func TestTimeoutOrOutageIsNotLoggedAsLongWait(t *testing.T) {
 		r.Log.Level = slog.LevelInfo
 		r.TakeOver("lock:a")
 		lk := r.locker()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		for _, w := range []<-chan acquired{
 			waitWith("Acquire", t.Context(), lk, redislock.WithWait(10*time.Second)), waitFor(ctx, lk, "a", time.Minute),

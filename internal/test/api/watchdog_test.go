@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
 
@@ -67,7 +68,7 @@ func TestReleaseRacingRenewalLeavesNothing(t *testing.T) {
 			require.NoError(t, lock.Release(t.Context()))
 		},
 		"cancel": func(t *testing.T, lk *redislock.Locker, after time.Duration) {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
+			ctx, cancel := sibling.WithTimeout(t.Context(), after)
 			defer cancel()
 			err := lk.WithLock(ctx, "a", ttl, func(ctx context.Context, lock *redislock.Lock) error {
 				fakeredis.AwaitClosed(t, ctx.Done())
@@ -473,7 +474,7 @@ func TestShorterExtendAppliesBeforeReply(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lock := r.acquire("a", long, watchdog)
 				arrive := r.Net.Delay(opExtend)
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+				ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 				defer cancel()
 				requireFailure(t, lock.Extend(ctx, short), opExtend, "lock:a", context.DeadlineExceeded)
 				for range 50 {
@@ -533,7 +534,7 @@ func checkValidity(t *testing.T, r *fakeRedis, random *rand.Rand) {
 		pause := upTo(300 * time.Millisecond)
 		go func() {
 			for time.Now().Before(end) && lock.Err() == nil {
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond+rand.N(2*time.Second))
+				ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond+rand.N(2*time.Second))
 				_ = lock.Extend(ctx, redislock.MinTTL+ttls[rand.IntN(3)])
 				cancel()
 				time.Sleep(rand.N(pause))
@@ -588,7 +589,7 @@ func TestNoPathLeaksGoroutines(t *testing.T) {
 		},
 		"gave up waiting": func(t *testing.T, r *fakeRedis) {
 			r.TakeOver("lock:a")
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
 			_, err := r.locker().Acquire(ctx, "a", time.Second, redislock.WithWatchdog())
 			require.ErrorIs(t, err, redislock.ErrNotAcquired)
@@ -600,7 +601,7 @@ func TestNoPathLeaksGoroutines(t *testing.T) {
 		},
 		"canceled in flight": func(t *testing.T, r *fakeRedis) {
 			r.Net.Stall()
-			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			ctx, cancel := sibling.WithTimeout(t.Context(), 500*time.Millisecond)
 			defer cancel()
 			_, err := r.locker().Acquire(ctx, "a", time.Second, redislock.WithWatchdog())
 			require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -608,7 +609,7 @@ func TestNoPathLeaksGoroutines(t *testing.T) {
 		"calls canceled in flight": func(t *testing.T, r *fakeRedis) {
 			lock := r.acquire("a", 3*time.Second, redislock.WithWatchdog())
 			r.Net.Stall()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := sibling.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			require.Error(t, lock.Extend(ctx, time.Second))
 			_, err := lock.TTL(ctx)

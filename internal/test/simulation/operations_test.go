@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // runRandom performs random operations. Most pauses are short, which produces
@@ -33,9 +34,9 @@ func (w *worker) randomTTL(least time.Duration) time.Duration {
 // waitContext returns a context for a call that waits for a lock.
 func (w *worker) waitContext() (context.Context, context.CancelFunc) {
 	if w.rng.chance(0.1) {
-		return context.WithCancel(w.ctx)
+		return sibling.WithCancel(w.ctx)
 	}
-	return context.WithTimeout(w.ctx, w.rng.between(time.Millisecond, time.Minute))
+	return sibling.WithTimeout(w.ctx, w.rng.between(time.Millisecond, time.Minute))
 }
 
 func (w *worker) randomOperation() {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // A process has a Locker, workers that use it, and its own link to each server.
@@ -77,7 +78,7 @@ func (p *process) run() {
 // may not fit into the time that a canceled call has.
 func (p *process) exit() {
 	if p.world.plan.Latency > time.Millisecond {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := sibling.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		if err := p.locker.Drain(ctx); err != nil {
 			p.checker.report("", "%s cannot drain: %v", p.id, err)

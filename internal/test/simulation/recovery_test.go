@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // The names of a recovery world. All calls but those of Once take the first.
@@ -51,9 +52,9 @@ func (w *worker) limitedCall(r request, kind limit, timeout, length time.Duratio
 	ctx, cancel := context.Background(), func() {}
 	switch kind {
 	case deadlineLimit:
-		ctx, cancel = context.WithTimeout(ctx, timeout)
+		ctx, cancel = sibling.WithTimeout(ctx, timeout)
 	case cancelOnly:
-		ctx, cancel = context.WithCancel(ctx)
+		ctx, cancel = sibling.WithCancel(ctx)
 		defer time.AfterFunc(timeout, cancel).Stop()
 	case waitLimit:
 		r.wait = timeout

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // A worker is a goroutine that uses locks and reports its calls to the checker.
@@ -89,7 +90,7 @@ func (w *worker) acquire(ctx context.Context, r request) *hold {
 		method, acquire = "TryAcquire", w.locker.TryAcquire
 	} else if r.wait > 0 {
 		var cancel context.CancelFunc
-		limit, cancel = context.WithTimeout(ctx, r.wait)
+		limit, cancel = sibling.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
 	c := w.checker.begin(w, method, r)
@@ -181,7 +182,7 @@ func (w *worker) requestContext() (context.Context, context.CancelFunc) {
 	if w.rng.chance(0.3) {
 		return context.Background(), func() {}
 	}
-	return context.WithTimeout(context.Background(), w.rng.between(time.Millisecond, time.Minute))
+	return sibling.WithTimeout(context.Background(), w.rng.between(time.Millisecond, time.Minute))
 }
 
 // release calls Release until the outcome is certain.

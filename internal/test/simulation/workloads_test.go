@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // runLoop runs one section after another, and waits for each without a timeout.
@@ -40,7 +42,7 @@ func (w *worker) runArrivals() {
 	for sleep(w.ctx, scale(w.plan.Pause, w.rng.ExpFloat64())) {
 		r := w.newRequest(w.plan.TTL)
 		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(w.ctx, w.plan.Timeout)
+			ctx, cancel := sibling.WithTimeout(w.ctx, w.plan.Timeout)
 			defer cancel()
 			if withWait {
 				ctx, r.wait = w.ctx, w.plan.Timeout

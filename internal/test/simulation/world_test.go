@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 // A result is the outcome of one world.
@@ -68,13 +70,13 @@ func newWorld(p plan, beat *heartbeat) *world {
 
 func (w *world) run(ctx context.Context) {
 	w.began = time.Now()
-	w.ctx, w.stop = context.WithTimeout(ctx, w.plan.Length)
+	w.ctx, w.stop = sibling.WithTimeout(ctx, w.plan.Length)
 	defer w.stop()
 	defer time.AfterFunc(w.plan.Length+maxOverrun, func() { abort(w.plan, time.Since(w.began), "does not end") }).Stop()
 	idle := libraryGoroutines()
 	var wg sync.WaitGroup
 	for _, p := range w.processes {
-		p.ctx, p.cancel = context.WithCancel(w.ctx)
+		p.ctx, p.cancel = sibling.WithCancel(w.ctx)
 		wg.Go(p.run)
 	}
 	for i := range w.plan.Faults {

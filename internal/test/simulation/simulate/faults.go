@@ -24,6 +24,9 @@ var faults = []fault{
 	{"a grant to a caller that has left is not released", "shutdown,single", []patch{
 		{"acquire.go", "failedAt := time.Now()\n\ta.claim.Undo(ctx, cleanup.CallerLeft)", "failedAt := time.Now()"},
 	}},
+	{"the cause of a context passes for the request's own error", "shutdown,single", []patch{
+		{"internal/own/own.go", "case *contextError:", ""},
+	}},
 	{"a handle stays valid after its release was sent", "hot,single", []patch{
 		{"release.go", "(*Lock)(h).releaseSent()", ""},
 	}},
