@@ -1,3 +1,20 @@
 // Package api tests redislock through its public API, against an in-memory
 // Redis and in virtual time.
+//
+// A typical test injects a fault, and checks the result and what is left in Redis.
+// This one runs on one server and on a quorum, and its minute passes at once:
+//
+//	func TestReleaseOutlastsLoading(t *testing.T) {
+//		onEachBackend(t, "WithLock", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+//			lk := newLocker()
+//			failFor(nodes, opRelease, loadingReply, time.Minute)
+//			require.Error(t, lk.WithLock(t.Context(), "a", time.Hour, doNothing))
+//			require.NoError(t, lk.Drain(t.Context()))
+//			nodes[0].RequireFree("a")
+//		})
+//	}
+//
+// The general helpers are in helpers_test.go, and those for a quorum in
+// quorum_test.go. Package fakeredis injects faults into the network. Contexts
+// come from package sibling, so that they end with a cause, as under errgroup.
 package api

@@ -23,28 +23,6 @@ var holderModes = map[string][]redislock.AcquireOption{
 	"permit":    {redislock.WithLimit(1)},
 }
 
-// onEachBackend runs test on one server and on a quorum of three.
-func onEachBackend(t *testing.T, name string, test func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker)) {
-	onEachBackendFor(t, "exclusive", name, test)
-}
-
-// onEachBackendFor skips the quorum if it does not support mode.
-func onEachBackendFor(t *testing.T, mode, name string, test func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker)) {
-	t.Run(name+"/single", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, r *fakeRedis) {
-			test(t, []*fakeRedis{r}, func() *redislock.Locker { return r.lockerOn(r.Connect()) })
-		})
-	})
-	if mode == "permit" {
-		return
-	}
-	t.Run(name+"/quorum", func(t *testing.T) {
-		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-			test(t, q.nodes, func() *redislock.Locker { return q.locker() })
-		})
-	})
-}
-
 func TestSlowReplyDoesNotHideLoss(t *testing.T) {
 	for _, delay := range []time.Duration{20 * time.Millisecond, 120 * time.Millisecond, 2 * time.Second} {
 		onEachBackend(t, delay.String(), func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
@@ -327,8 +305,6 @@ func TestWatchdogAcceptsSlowReplyLateInLease(t *testing.T) {
 		fakeredis.RequireNoGoroutines(t)
 	})
 }
-
-type lockFunc = func(context.Context, *redislock.Lock) error
 
 // scopedCalls run a function under the lock "a", with a TTL of 30 seconds.
 var scopedCalls = map[string]func(context.Context, *redislock.Locker, lockFunc) error{

@@ -1,64 +1,16 @@
 package api
 
 import (
-	"errors"
-	"log/slog"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	_ "github.com/redislock/redislock/internal/test/onethread"
-)
-
-// fakeRedis adds the helpers that need package redislock to the fake server.
-type fakeRedis struct{ *fakeredis.Redis }
-
-func newFakeRedis(t *testing.T) *fakeRedis { return &fakeRedis{fakeredis.New(t)} }
-
-// inBubble runs test against a new server in virtual time.
-func inBubble(t *testing.T, test func(t *testing.T, r *fakeRedis)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, newFakeRedis(t)) })
-}
-
-// Values of Error.Op. Those that run a script are also its name.
-const (
-	opAcquire = "acquire"
-	opResume  = "resume"
-	opInspect = "inspect"
-	opRevoke  = "revoke"
-	opBreak   = "break"
-	opList    = "list"
-	opExtend  = "extend"
-	opTTL     = "ttl"
-	opRelease = "release"
-	opHold    = "hold"
-)
-
-// Limits and stored markers that the tests expect of the library.
-const (
-	maxLease              = 100 * 365 * 24 * time.Hour
-	maxText               = 128
-	defaultPollInterval   = 5 * time.Second
-	finishGrace           = 750 * time.Millisecond
-	finishLimit           = 5 * time.Second
-	maxAttemptTimes       = 100
-	flushTimeout          = 250 * time.Millisecond
-	cleanupWindow         = 15 * time.Second
-	cleanupAttemptTimeout = time.Second
-	maxActiveCleanups     = 2
-	maxCleanups           = 4
-	keptMarker            = "kept:"
-	rollMarker            = "roll:"
-	revokedMarker         = "revoked:"
 )
 
 // TestMain fails the package if a goroutine outlives the tests. It also makes
@@ -71,94 +23,6 @@ func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	goleak.VerifyTestMain(m)
 }
-
-// locker returns a Locker that logs to r.Log.
-func (r *fakeRedis) locker(opts ...redislock.Option) *redislock.Locker {
-	return r.lockerOn(r.Client, opts...)
-}
-
-func (r *fakeRedis) lockerOn(client redislock.Client, opts ...redislock.Option) *redislock.Locker {
-	return redislock.New(client, append([]redislock.Option{redislock.WithLogger(slog.New(r.Log))}, opts...)...)
-}
-
-// acquire calls TryAcquire on a new Locker and fails the test on error.
-func (r *fakeRedis) acquire(name string, ttl time.Duration, opts ...redislock.AcquireOption) *redislock.Lock {
-	r.T.Helper()
-	return r.acquireWith(r.locker(), name, ttl, opts...)
-}
-
-func (r *fakeRedis) acquireWith(lk *redislock.Locker, name string, ttl time.Duration, opts ...redislock.AcquireOption) *redislock.Lock {
-	r.T.Helper()
-	lock, err := lk.TryAcquire(r.T.Context(), name, ttl, opts...)
-	require.NoError(r.T, err)
-	return lock
-}
-
-// opKeep is the script that releases a lock with a minimum hold.
-const opKeep = "keep"
-
-// Scripts that only a quorum runs.
-const (
-	opRaise    = "raise"
-	opRetake   = "retake"
-	opHandBack = "handback"
-)
-
-var sentinels = []error{redislock.ErrNotAcquired, redislock.ErrNotHeld, redislock.ErrLost, redislock.ErrReleased, redislock.ErrDetached, redislock.ErrDeadlock, redislock.ErrInvalidTTL, redislock.ErrInvalidName, redislock.ErrInvalidMetadata}
-
-// requireFailure checks that err is an *Error with op and key in its fields and
-// text, and that it matches all causes and no other sentinel.
-func requireFailure(t *testing.T, err error, op, key string, causes ...error) {
-	t.Helper()
-	var e *redislock.Error
-	require.ErrorAs(t, err, &e)
-	require.Equal(t, op, e.Op)
-	require.Equal(t, key, e.Key)
-	require.Contains(t, err.Error(), "redislock: "+op+" ")
-	require.Contains(t, err.Error(), key)
-	for _, cause := range causes {
-		require.ErrorIs(t, err, cause)
-	}
-	for _, sentinel := range sentinels {
-		if !slices.Contains(causes, sentinel) {
-			require.NotErrorIs(t, err, sentinel)
-		}
-	}
-}
-
-// infoOf returns the Info expected for a held lock.
-func infoOf(lock *redislock.Lock, metadata string, ttl time.Duration) redislock.Info {
-	return redislock.Info{
-		Name: lock.Name(), Held: true, Holders: 1, Token: lock.Token(), Metadata: metadata, TTL: ttl,
-		Fence: lock.Fence(), Since: time.UnixMicro(lock.Fence()), HeldBy: []string{metadata},
-	}
-}
-
-// infoOfMarker returns the Info expected after a marker has replaced lock.
-func infoOfMarker(lock *redislock.Lock, value string, ttl time.Duration) redislock.Info {
-	_, metadata, _ := strings.Cut(value, " ")
-	info := infoOf(lock, metadata, ttl)
-	info.Token, info.Kept, info.Revoked = "", strings.HasPrefix(value, keptMarker), strings.HasPrefix(value, revokedMarker)
-	if !info.Revoked {
-		info.Holders, info.HeldBy = 0, nil
-	}
-	return info
-}
-
-func isDone(lock *redislock.Lock) bool { return fakeredis.IsClosed(lock.Done()) }
-
-// requireLost checks that the lock is reported lost within the given time.
-func requireLost(t *testing.T, lock *redislock.Lock, within time.Duration) {
-	t.Helper()
-	select {
-	case <-lock.Done():
-	case <-time.After(within):
-		require.Fail(t, "the loss was not reported")
-	}
-	requireFailure(t, lock.Err(), opHold, lock.Key(), redislock.ErrLost)
-}
-
-var errWork = errors.New("work failed")
 
 // A filter that matched nothing would make every leak check pass.
 func TestGoroutineFilterFindsLibraryGoroutines(t *testing.T) {

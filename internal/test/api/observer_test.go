@@ -382,8 +382,6 @@ func TestEventRefused(t *testing.T) {
 	})
 }
 
-func doNothing(context.Context, *redislock.Lock) error { return nil }
-
 type valueKey struct{}
 
 // The events of a call get its context. Background events get the values of the

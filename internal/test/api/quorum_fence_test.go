@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
-	"github.com/redislock/redislock/internal/memnet"
 )
 
 // fencesOfTwoMajorities acquires on nodes {0, 1, 2} and then on {2, 3, 4}. The
@@ -154,7 +153,7 @@ func TestQuorumRejectsMalformedWriteBackReply(t *testing.T) {
 func TestQuorumSlowVoterCanRecordFence(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.setClocks(time.Hour, 0, 0)
-		q.nodes[1].Net.Fail(opRaise, memnet.CutRequest, 1)
+		q.nodes[1].FailOnce(opRaise, loadingReply)
 		q.nodes[1].SetRTT(time.Millisecond)
 		defer q.nodes[2].Net.DelayReply(opAcquire)()
 		q.acquire("a", time.Minute)

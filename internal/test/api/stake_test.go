@@ -12,26 +12,6 @@ import (
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
-const (
-	unfamiliarReply = "ERR some words that no server has used before"
-	loadingReply    = "LOADING Redis is loading the dataset in memory"
-	movingReply     = "TRYAGAIN Multiple keys request during rehashing of slot"
-)
-
-// failFor answers the script op, or every script if op is empty, with reply for
-// the time d.
-func failFor(nodes []*fakeRedis, op, reply string, d time.Duration) {
-	end := time.Now().Add(d)
-	for _, r := range nodes {
-		r.FailWith(func(script string) string {
-			if time.Now().Before(end) && (op == "" || op == script) {
-				return reply
-			}
-			return ""
-		})
-	}
-}
-
 // waitingCalls take the name "a" and release it.
 var waitingCalls = map[string]func(ctx context.Context, lk *redislock.Locker, opts ...redislock.AcquireOption) error{
 	"WithLock": func(ctx context.Context, lk *redislock.Locker, opts ...redislock.AcquireOption) error {
