@@ -95,7 +95,7 @@ var faults = []fault{
 		{"watchdog.go", "left/4", "left+time.Hour"},
 	}},
 	{"Revoke frees the name while the function still runs", "operator,single", []patch{
-		{"inspect.go", "return l.runsFn", "return false"},
+		{"revoke.go", "return l.runsFn", "return false"},
 	}},
 	{"one dropped reply costs the first waiter its place", "order", []patch{
 		{"internal/waitq/failure.go", "callerSpecific && w.unbatched", "callerSpecific\nq.failures.healthy = w.next"},
