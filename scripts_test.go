@@ -16,7 +16,6 @@ import (
 	"github.com/yuin/gopher-lua/parse"
 
 	"github.com/redislock/redislock/internal/protocol"
-	"github.com/redislock/redislock/internal/transport"
 )
 
 // luaFiles returns the text of every file under lua/, without comments.
@@ -28,7 +27,7 @@ func luaFiles(t *testing.T) map[string]string {
 		}
 		text, err := sources.ReadFile(file)
 		require.False(t, strings.HasPrefix(string(text), "#!"), "%s: a shebang breaks Redis 6", file)
-		out[file] = transport.NewScript(string(text)).Source()
+		out[file] = regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(string(text), "")
 		return err
 	}))
 	require.NotEmpty(t, out)

@@ -30,7 +30,7 @@ func NewScript(parts ...string) *Script {
 // LazyScript returns a script that calls load when it is first used.
 func LazyScript(name string, load func() string) *Script {
 	return &Script{Name: name, text: sync.OnceValue(func() scriptText {
-		source := stripComments(load())
+		source := load()
 		sum := sha1.Sum([]byte(source))
 		return scriptText{source, hex.EncodeToString(sum[:])}
 	})}
@@ -41,17 +41,6 @@ func (s *Script) Source() string { return s.text().source }
 
 // Digest returns the SHA-1 of the source, in hex.
 func (s *Script) Digest() string { return s.text().digest.(string) }
-
-// stripComments removes blank lines and whole-line comments to keep EVAL short.
-func stripComments(source string) string {
-	var b strings.Builder
-	for line := range strings.Lines(source) {
-		if text := strings.TrimSpace(line); text != "" && !strings.HasPrefix(text, "--") {
-			b.WriteString(line)
-		}
-	}
-	return b.String()
-}
 
 // Unexpected returns the error for a malformed reply.
 func Unexpected(reply string) error {

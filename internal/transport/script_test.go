@@ -10,13 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNewScriptStripsComments(t *testing.T) {
-	s := NewScript("-- x\na\n\n", "  -- y\nb\n")
-	require.Equal(t, "a\nb\n", s.Source())
-	require.Len(t, s.Digest(), 40)
-	require.Equal(t, s.Digest(), NewScript("a\nb\n").Digest())
-}
-
 func TestHasState(t *testing.T) {
 	require.True(t, HasState(serverError("ERR proxy: NOSCRIPT No matching script"), "NOSCRIPT"))
 	require.True(t, HasState(serverError("ERR Out of memory"), "OOM"))
