@@ -273,6 +273,6 @@ func FuzzHolder(f *testing.F) {
 		require.Less(t, len(text), 5*maxText)
 		require.NotContains(t, text, "\n")
 		i, _ := protocol.ParseInspect(reply)
-		require.Equal(t, i.Left != -2, newInfo(i, "a").Held)
+		require.Equal(t, !i.Free(), newInfo(i, "a").Held)
 	})
 }

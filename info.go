@@ -69,8 +69,8 @@ type Info struct {
 }
 
 func newInfo(r protocol.InspectReply, name string) Info {
-	info := Info{Name: name, Fence: r.Fence, Waiters: int(r.Queue), Queue: r.Waiting}
-	if r.Left == -2 { // the PTTL of a missing key
+	info := Info{Name: name, Fence: r.Fence, Waiters: int(r.Waiters), Queue: r.Queue}
+	if r.Free() {
 		return info
 	}
 	v := protocol.ParseValue(r.Value)

@@ -33,13 +33,13 @@ func (a Inspection) Request(cfg *Config, timeout time.Duration) transport.Reques
 
 // InspectReply is the state of a name.
 type InspectReply struct {
-	Left    int64 // as from PTTL: milliseconds, -1 without expiry, -2 if free
+	Left    int64 // as from PTTL: milliseconds, -1 without expiry, or LeftFree
 	Fence   int64 // the last one minted
 	Granted int64 // the holder's fence, or the first one of a shared lock
-	Queue   int64 // number of tickets
+	Waiters int64 // number of tickets
 	Value   string
 	Sharers []Sharer // the shared holders with the longest leases, longest first
-	Waiting []string // metadata of the first tickets
+	Queue   []string // metadata of the first tickets
 }
 
 // A Sharer is a holder of a shared lock.
@@ -58,7 +58,7 @@ func ParseInspect(reply string) (InspectReply, error) {
 	if err != nil || !ok || listed < 0 || listed >= int64(len(texts)) {
 		return InspectReply{}, transport.Unexpected(reply)
 	}
-	r := InspectReply{Left: n[0], Fence: n[1], Granted: n[2], Queue: n[3], Value: texts[0]}
+	r := InspectReply{Left: n[0], Fence: n[1], Granted: n[2], Waiters: n[3], Value: texts[0]}
 	for _, text := range texts[1 : 1+listed] {
 		id, record, _ := strings.Cut(text, " ")
 		var fence [1]int64
@@ -68,7 +68,7 @@ func ParseInspect(reply string) (InspectReply, error) {
 		}
 		r.Sharers = append(r.Sharers, Sharer{ID: id, Fence: fence[0], Metadata: metadata})
 	}
-	r.Waiting = append(r.Waiting, texts[1+listed:]...) // nil if there are none
+	r.Queue = append(r.Queue, texts[1+listed:]...) // nil if there are none
 	return r, nil
 }
 
@@ -104,6 +104,12 @@ func (r InspectReply) WithSharers(all []Sharer) InspectReply {
 	return r
 }
 
+// LeftFree is the remaining lease of a name that is free, as PTTL reports it.
+const LeftFree = -2
+
+// Free reports whether nothing takes the name.
+func (r InspectReply) Free() bool { return r.Left == LeftFree }
+
 // TTL returns the remaining lease, or -1 if there is none.
 func (r InspectReply) TTL() time.Duration { return max(duration(r.Left), -1) }
 
@@ -111,7 +117,7 @@ func (r InspectReply) TTL() time.Duration { return max(duration(r.Left), -1) }
 // re-registration marker is neither, and is about to expire. Without an expiry,
 // though, it must be another library's token.
 func (r InspectReply) Removable() bool {
-	return r.Left != -2 && (r.Left == -1 || ParseValue(r.Value).Marker != RollMarker)
+	return !r.Free() && (r.Left == -1 || ParseValue(r.Value).Marker != RollMarker)
 }
 
 // Target returns the text by which a [Removal] names the holder.

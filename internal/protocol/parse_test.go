@@ -18,9 +18,9 @@ func TestParseInspect(t *testing.T) {
 	checkParser(t, ParseInspect, map[string]InspectReply{
 		"-2 0 0 0 0 0 ":                    {Left: -2},
 		"5 7 7 0 0 3 a b":                  {Left: 5, Fence: 7, Granted: 7, Value: "a b"},
-		"-1 7 7 3 0 1 x 0  3 0 1 0  2 \n ": {Left: -1, Fence: 7, Granted: 7, Queue: 3, Value: "x", Waiting: []string{"", "0 1", "", "\n "}},
+		"-1 7 7 3 0 1 x 0  3 0 1 0  2 \n ": {Left: -1, Fence: 7, Granted: 7, Waiters: 3, Value: "x", Queue: []string{"", "0 1", "", "\n "}},
 		"5 8 7 1 2 1 x 4 a 8  8 b 7  c d 1 w": {
-			Left: 5, Fence: 8, Granted: 7, Queue: 1, Value: "x", Sharers: []Sharer{{"a", 8, ""}, {"b", 7, " c d"}}, Waiting: []string{"w"},
+			Left: 5, Fence: 8, Granted: 7, Waiters: 1, Value: "x", Sharers: []Sharer{{"a", 8, ""}, {"b", 7, " c d"}}, Queue: []string{"w"},
 		},
 	}, "", "1", "1 2 2 3 0", "1 2 2 3 0 4", "1 2 2 3 0 4 abc", "1 2 2 3 0 -1 a", "a 2 2 3 0 1 x", "1 2 2 3 0 1 xy", "1 2 2 3 0 x",
 		"1 2 2 3 1 1 x", "1 2 2 3 -1 1 x", "1 2 2 3 1 1 x 1 a", "1 2 2 3 1 1 x 3 a b")
@@ -218,7 +218,7 @@ func FuzzReplies(f *testing.F) {
 		}
 		i, _ := ParseInspect(reply)
 		requireLeft(t, reply, i.TTL())
-		require.LessOrEqual(t, len(i.Value)+len(strings.Join(i.Waiting, "")), len(reply))
+		require.LessOrEqual(t, len(i.Value)+len(strings.Join(i.Queue, "")), len(reply))
 		for _, s := range i.Sharers {
 			require.Contains(t, reply, s.Metadata)
 		}

@@ -9,9 +9,6 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// leftFree is the remaining lease that PTTL reports for a missing key.
-const leftFree = -2
-
 // A survey is a round that reads the state of a name.
 type survey struct {
 	*round
@@ -33,7 +30,7 @@ func (q *Quorum) newSurvey(ctx context.Context, a protocol.Inspection, identity 
 }
 
 func (s *survey) record(r protocol.InspectReply) {
-	if s.fence = max(s.fence, r.Fence); r.Left != leftFree {
+	if s.fence = max(s.fence, r.Fence); !r.Free() {
 		id := s.identity(r.Value)
 		s.held[id] = append(s.held[id], r)
 	}
@@ -63,13 +60,13 @@ func (s *survey) holder() (protocol.InspectReply, bool) {
 		h.Fence = s.fence
 		for _, r := range replies {
 			h.Granted = max(h.Granted, r.Granted)
-			if r.Queue < h.Queue {
-				h.Queue, h.Waiting = r.Queue, r.Waiting
+			if r.Waiters < h.Waiters {
+				h.Waiters, h.Queue = r.Waiters, r.Queue
 			}
 		}
 		return h, true
 	}
-	return protocol.InspectReply{Left: leftFree, Fence: s.fence}, false
+	return protocol.InspectReply{Left: protocol.LeftFree, Fence: s.fence}, false
 }
 
 // sharers returns the holders of the shared lock h that a majority may have.

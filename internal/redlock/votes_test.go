@@ -124,8 +124,8 @@ func TestSurvey(t *testing.T) {
 		},
 		"one is not enough":              {[]protocol.InspectReply{holder("a", 10, 5)}, false, nil},
 		"the third one decides":          {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6)}, false, nil},
-		"all differ":                     {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6), {Left: leftFree}}, true, nil},
-		"two are free":                   {[]protocol.InspectReply{{Left: leftFree}, {Left: leftFree}}, true, nil},
+		"all differ":                     {[]protocol.InspectReply{holder("a", 10, 5), holder("b", 10, 6), {Left: protocol.LeftFree}}, true, nil},
+		"two are free":                   {[]protocol.InspectReply{{Left: protocol.LeftFree}, {Left: protocol.LeftFree}}, true, nil},
 		"a value without a token":        {[]protocol.InspectReply{holder("", -1, 5), holder("", -1, 5)}, true, &protocol.InspectReply{Left: -1, Granted: 5}},
 		"the same token, other metadata": {[]protocol.InspectReply{holder("a x", 10, 5), holder("a y", 10, 5)}, true, &protocol.InspectReply{Value: "a", Left: 10, Granted: 5}},
 	} {
