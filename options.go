@@ -133,7 +133,8 @@ func WithObserver(f func(ctx context.Context, e Event)) Option {
 // WithFenceRetention sets how long Redis keeps a name's last fencing token
 // after the lock was acquired or extended, though never for less than the
 // lease. The default is one hour. Fences keep growing if the server's clock
-// steps back by less than d.
+// steps back by less than d. A fence that is ahead of the server's clock is
+// kept for that much longer, up to a day.
 //
 // Each record takes about 170 bytes, so use a short retention when names are
 // rarely reused. WithFenceRetention panics unless d is positive.

@@ -7,6 +7,18 @@ local function fence_in(record)
   return record and #record <= 16 and string.find(record, '^%d+$') and tonumber(record) < 2^53 and record or nil
 end
 
+-- Returns for how many ms to keep the record of fence.
+--
+-- A quorum's server that is minutes ahead mints a fence and goes away. The others
+-- must remember it until their own clocks have passed it, so its lead is added to
+-- the retention. A clock that is years off must not fill the memory, so the lead
+-- counts up to a day.
+local function record_lifetime(fence, retention)
+  local lead = math.floor((tonumber(fence) - tonumber(now())) / 1000)
+  if lead <= 0 then return retention end
+  return string.format('%.0f', tonumber(retention) + math.min(lead, 86400000))
+end
+
 -- The slow path of mint_fence. record is the reply to its SET, which has failed, or
 -- has replaced a fence that may be greater than the time.
 local function correct_fence(record, retention)
@@ -20,7 +32,7 @@ local function correct_fence(record, retention)
   if last >= tonumber(fence) then
     fence, recorded = string.format('%.0f', last + 1), false
   end
-  local set = recorded or redis.pcall('SET', KEYS[2], fence, 'PX', retention)
+  local set = recorded or redis.pcall('SET', KEYS[2], fence, 'PX', record_lifetime(fence, retention))
   if failed(set) then return nil, refused('SET', set) end
   return fence
 end

@@ -86,6 +86,40 @@ func TestQuorumFencesGrowThroughOutagesAndClockJumps(t *testing.T) {
 	}
 }
 
+func TestQuorumFenceOutlivesAServerThatWasAhead(t *testing.T) {
+	for _, mode := range []redislock.AcquireOption{nil, redislock.WithShared()} {
+		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+			q.Locker = q.locker(redislock.WithFenceRetention(time.Minute))
+			q.setClocks(5 * time.Minute)
+			q.nodes[2].SetRTT(time.Millisecond) // so that the first node's vote counts
+			last := time.Now().Add(4 * time.Minute).UnixMicro()
+			for range 5 {
+				lock := q.acquire("a", time.Second, mode)
+				require.Greater(t, lock.Fence(), last)
+				last = lock.Fence()
+				require.NoError(t, lock.Release(t.Context()))
+				q.nodes[0].Net.Down()
+				time.Sleep(2 * time.Minute)
+			}
+			require.Zero(t, q.nodes[1].Client.Exists(t.Context(), "{lock:a}:fence").Val())
+		})
+	}
+}
+
+func TestFenceRecordLivesForItsLeadUpToADay(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, lead := range []time.Duration{-time.Hour, time.Hour, 365 * day} {
+		onEachBackend(t, lead.String(), func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+			for _, r := range nodes {
+				require.NoError(t, r.Set("{lock:a}:fence", fmt.Sprint(time.Now().Add(lead).UnixMicro())))
+			}
+			require.NoError(t, nodes[0].acquireWith(newLocker(), "a", time.Second).Extend(t.Context(), time.Minute))
+			synctest.Wait()
+			require.Equal(t, time.Hour+min(max(lead, 0), day), nodes[0].TTL("{lock:a}:fence"))
+		})
+	}
+}
+
 func TestQuorumAcquireRequiresWriteBack(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.setClocks(0, time.Second, 2*time.Second)
