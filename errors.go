@@ -143,6 +143,7 @@ func quote(text string) string {
 type lossError struct {
 	why     string
 	revoked bool
+	routine bool // may be intended; see Lock.mayBeIntended
 }
 
 func (l *lossError) Error() string { return ErrLost.Error() + ": " + l.why }

@@ -60,7 +60,9 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		if from != stateReleasing { // which reports the loss with its result
 			l.state = stateStopped
 			l.observed.ended(event, cause)
-			l.logLoss("redislock: lock lost", cause)
+			if !l.lk.log.IsDefault() || !l.mayBeIntended(cause) {
+				l.logLoss("redislock: lock lost", cause)
+			}
 		}
 
 	case on == onDetach && from != stateReleasing:
@@ -212,7 +214,25 @@ func (l *Lock) reportRelease(err error) {
 func (l *Lock) logLoss(message string, err error) {
 	if !l.lossLogged {
 		l.lossLogged = true
-		l.warnLocked(message, err)
+		l.warnLocked(l.lk.log.Warn, message, err)
+	}
+}
+
+// mayBeIntended reports whether the program may have wanted the lock to end with
+// cause, as when it leaves a lock to expire in order to throttle something. l.mu
+// must be held.
+func (l *Lock) mayBeIntended(cause error) bool {
+	var loss *lossError
+	return l.unattended && l.release == nil && own.As(cause, &loss) && loss.routine
+}
+
+// logFoundLoss logs a loss that had seemed intended. A caller that extends the
+// lock has counted on it after all.
+func (l *Lock) logFoundLoss() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if cause := l.term.Err(); l.mayBeIntended(cause) {
+		l.logLoss("redislock: lock lost", cause)
 	}
 }
 

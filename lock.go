@@ -39,6 +39,7 @@ type Lock struct {
 	runsFn       bool // WithLock will release it; see endRevoked
 	ownerless    bool // nobody is left to repeat a failed release
 	listed       bool // in Locker.handles
+	unattended   bool // neither renewed nor released by the library
 	lossLogged   bool
 	minHold      time.Duration // counted from the grant
 	extending    chan struct{} // serializes Extend; allocated on demand
@@ -72,6 +73,7 @@ func (l *Lock) start(a *acquisition, g waitq.Grant) bool {
 	l.lk.fences.Acquired(l.spec.Keys.Lock)
 	l.mu.Lock()
 	l.fence, l.granted = g.Fence, g.Server
+	l.unattended = !a.opts.watchdog && !a.opts.runsFn
 	if a.opts.watchdog || a.opts.inSet {
 		l.watchdog = &watchdog{lock: l, inSet: a.opts.inSet}
 	}
@@ -326,6 +328,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	case <-ctx.Done():
 		return transport.ContextError(ctx)
 	}
+	defer l.logFoundLoss()
 	if err := l.checkHeld(); err != nil {
 		return err
 	}
@@ -436,17 +439,17 @@ func (l *Lock) expiryCause() *lossError {
 	if _, _, err := l.term.Confirmed(); err != nil {
 		return &lossError{why: "its lease ended, and renewing it failed: " + err.Error()}
 	}
-	return &lossError{why: "its lease ended"}
+	return &lossError{why: "its lease ended", routine: true}
 }
 
 // warnLocked logs a warning, unless no caller has received the lock yet. l.mu
 // must be held.
-func (l *Lock) warnLocked(message string, err error, extra ...any) {
+func (l *Lock) warnLocked(warn func(string, ...any), message string, err error, extra ...any) {
 	if l.inPartialSet {
 		return
 	}
 	args := []any{"key", l.spec.Keys.Lock, "token", shortToken(l.spec.Token.Text), "fence", l.fence, "error", err}
-	l.lk.log.Warn(message, append(args, extra...)...)
+	warn(message, append(args, extra...)...)
 }
 
 // flushLog waits briefly for the log record that accompanies err, if any,

@@ -56,7 +56,7 @@ type Locker struct {
 	log      *dispatch.Logger
 
 	deployment diagnose.Deployment
-	fences     *diagnose.FenceMeter // nil without a logger
+	fences     *diagnose.FenceMeter // nil if logging is off
 
 	contendedSet atomic.Pointer[string] // see setAcquisition.firstStep
 }

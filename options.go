@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ type Option func(*options)
 
 type options struct {
 	prefix         string
-	logger         *slog.Logger
+	logger         *slog.Logger     // nil without WithLogger
 	log            *dispatch.Logger // delivers records to logger
 	observers      []func(context.Context, Event)
 	observer       *observer // nil without observers
@@ -62,7 +63,6 @@ type options struct {
 func newOptions(opts []Option) *options {
 	o := &options{
 		prefix:         defaultPrefix,
-		logger:         slog.New(slog.DiscardHandler),
 		fenceRetention: defaultFenceRetention,
 		pollInterval:   defaultPollInterval,
 		withLock:       acquireOptions{watchdog: true, runsFn: true},
@@ -87,21 +87,21 @@ func WithPrefix(prefix string) Option {
 	return func(o *options) { o.prefix = prefix }
 }
 
-// WithLogger sets the logger. By default, or if logger is nil, nothing is
-// logged. Each incident, such as a lost lock or a release that finds nothing,
-// logs one warning; docs/operations.md lists the messages. Tokens are shortened
-// to eight characters.
+// WithLogger sets the logger, or turns logging off if logger is nil. Each
+// incident, such as a lost lock or a release that finds nothing, logs one
+// warning; docs/operations.md lists the messages. Tokens are shortened to eight
+// characters.
+//
+// Without this option, warnings and errors go to [slog.Default], and a healthy
+// program logs nothing. A lock that is not renewed may be meant to expire, so
+// its loss is then logged only if Release or Extend finds it.
 //
 // Records reach the handler in order from a background goroutine, so a slow
 // handler delays no lock. A call waits briefly for its own record. If the
 // handler falls far behind, records are counted and dropped. A record whose
 // handler panics is lost.
 func WithLogger(logger *slog.Logger) Option {
-	return func(o *options) {
-		if logger != nil {
-			o.logger = logger
-		}
-	}
+	return func(o *options) { o.logger = cmp.Or(logger, o.logger, slog.New(slog.DiscardHandler)) }
 }
 
 // WithObserver registers f to receive lock events, for metrics and traces. It
@@ -329,8 +329,8 @@ func WithMinHold(d time.Duration) AcquireOption {
 // WithWait limits how long an acquisition waits for the lock, or for all locks
 // of a set. By default only ctx limits the wait. After d the call returns
 // within 50 ms, with [ErrNotAcquired] and no context error. If d <= 0, it tries
-// once, like [Locker.TryAcquire]. TryAcquire, TryWithLock and Resume ignore
-// this option.
+// once. A call inside WithLock for the same name returns [ErrDeadlock],
+// whatever d is. TryAcquire, TryWithLock and Resume ignore this option.
 //
 // A request that is in flight after d gets a moment for its reply, so even a
 // very short wait can acquire a free lock. A wait that ends during an outage

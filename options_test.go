@@ -3,7 +3,6 @@ package redislock
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"sync"
 	"testing"
 	"time"
@@ -18,7 +17,8 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, "lock:", o.prefix)
 	require.Equal(t, time.Hour, o.fenceRetention)
 	require.Equal(t, 5*time.Second, o.pollInterval)
-	require.False(t, o.logger.Enabled(t.Context(), slog.LevelError), "silent")
+	require.True(t, o.log.IsDefault())
+	require.True(t, newOptions([]Option{WithLogger(nil)}).log.Silent())
 }
 
 // Option values must be stateless.

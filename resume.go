@@ -43,7 +43,7 @@ func (lk *Locker) Resume(ctx context.Context, name, token string, ttl time.Durat
 var (
 	errNoFence        = transport.Unexpected("no fence")
 	errResumedTooLate = fmt.Errorf("%w: its release may yet be executed", ErrReleased)
-	errTokenReplaced  = &lossError{why: "it was resumed with a new token"}
+	errTokenReplaced  = &lossError{why: "it was resumed with a new token", routine: true}
 )
 
 // resume extends the lease of token and returns a new handle for it. It fails

@@ -74,7 +74,7 @@ func (a *acquisition) waitLoop(ctx, requestCtx context.Context) (*Lock, error) {
 		case due:
 			lock, err = a.attempt(requestCtx)
 		default:
-			if longWait == nil && !a.lk.log.Silent() {
+			if longWait == nil && !a.lk.log.IsDefault() && !a.lk.log.Silent() {
 				longWait = time.After(waitq.LongWait)
 			}
 			if lastCall == nil {
@@ -130,7 +130,7 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 	err, outage := a.lk.queues.EndAttempt(&a.waiter, plan, r, err)
 	if outage != nil {
 		a.warned = true
-		a.lk.log.Warn("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
+		a.lk.log.WarnOfOutage("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
 	}
 	if a.waitsLong && lock == nil {
 		a.logLongWait()

@@ -221,7 +221,7 @@ func (w *watchdog) logFailures(err error, final bool) {
 	if warn {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.warnLocked("redislock: renewing a lock fails", err, "left", left.Round(time.Millisecond))
+		l.warnLocked(l.lk.log.WarnOfOutage, "redislock: renewing a lock fails", err, "left", left.Round(time.Millisecond))
 	}
 }
 

@@ -134,6 +134,19 @@ func (e *Election) campaign(ctx context.Context, host *standby.Host, lead func(c
 	return led, leadErr
 }
 
+// withContextError makes err match ctx.Err() if ctx has ended.
+func withContextError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() == nil:
+		return err
+	case standby.OnlyCancellation(ctx, err):
+		return ctx.Err()
+	case own.Is(err, ctx.Err()):
+		return err
+	}
+	return fmt.Errorf("%w; %w", err, ctx.Err())
+}
+
 // IsLeader returns nil during a term of this candidate, and [ErrNotLeader]
 // otherwise. It checks the lease on the local clocks and sends nothing. It
 // implements the Elector interface of gocron.

@@ -47,7 +47,7 @@ func New(t testing.TB, opts ...redislock.Option) *Redis {
 	t.Helper()
 	r := start(t, 1)
 	r.locker = redislock.New(r.Client(), opts...)
-	r.rival = redislock.New(r.servers[0].rivalClient, redislock.WithPrefix(prefixOf(r.locker)))
+	r.rival = redislock.New(r.servers[0].rivalClient, redislock.WithPrefix(prefixOf(r.locker)), redislock.WithLogger(nil))
 	return r
 }
 
@@ -73,7 +73,7 @@ func NewQuorum(t testing.TB, n int, opts ...redislock.Option) *Redis {
 		rivals = append(rivals, s.rivalClient)
 	}
 	r.locker = quorum(r.Clients(), opts...)
-	r.rival = quorum(rivals, redislock.WithPrefix(prefixOf(r.locker)))
+	r.rival = quorum(rivals, redislock.WithPrefix(prefixOf(r.locker)), redislock.WithLogger(nil))
 	return r
 }
 

@@ -165,6 +165,8 @@ func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
 		ran, err := r.locker.Once(ctx, r.name, tick, r.ttl, job, append(slices.Clip(r.opts), redislock.WithWait(wait))...)
 		refused := !ran && own.Is(err, redislock.ErrNotAcquired)
 		switch {
+		case ran && ctx.Err() != nil && r.host.Log.IsDefault() && standby.OnlyCancellation(ctx, err):
+			// A deploy has stopped the job, which happens to healthy programs.
 		case ran && err != nil: // also at shutdown, which may lose the tick
 			r.host.Log.Warn("redislock: a scheduled job failed", "key", r.host.Key, "tick", tick, "error", err)
 		case !ran && !refused && own.Is(err, redislock.ErrNotRun):

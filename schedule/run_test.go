@@ -373,3 +373,24 @@ func TestRunRejectsInvalidArguments(t *testing.T) {
 		require.ErrorContains(t, Run(ctx, lk, "a", stuck, ttl, f.job), "does not advance")
 	})
 }
+
+func TestDefaultLoggerHearsOfFailuresButNotOfDeploys(t *testing.T) {
+	for atShutdown, lines := range map[error]int{nil: 1, errJob: 2} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			f.CaptureDefaultLog()
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			runs := 0
+			require.Equal(t, context.Canceled, Run(ctx, redislock.New(f.Client), "a", CatchUp(f.schedule, period), ttl,
+				func(ctx context.Context, _ time.Time, _ *redislock.Lock) error {
+					if runs++; runs == 1 {
+						return errJob
+					}
+					stop()
+					return errors.Join(ctx.Err(), atShutdown)
+				}))
+			require.Len(t, f.Logged(errJob.Error()), lines)
+			require.Len(t, f.Logged(""), lines)
+		})
+	}
+}

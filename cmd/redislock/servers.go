@@ -57,7 +57,10 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redisl
 	// The library's default node timeout suits a service next to its servers.
 	// A command may run anywhere, and prefers a slow answer to none.
 	nodeTimeout := cmp.Or(s.nodeTimeout.value, min(max(ttl/6, 5*time.Millisecond), time.Second))
-	opts = append(opts, redislock.WithPrefix(s.prefix), redislock.WithNodeTimeout(nodeTimeout))
+	opts = append([]redislock.Option{
+		redislock.WithPrefix(s.prefix), redislock.WithNodeTimeout(nodeTimeout),
+		redislock.WithLogger(nil), // the command words its own messages
+	}, opts...)
 	var locker *redislock.Locker
 	if len(clients) == 1 {
 		locker = redislock.New(clients[0], opts...)

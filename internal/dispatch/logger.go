@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"sync"
 	"time"
 )
 
@@ -13,24 +14,47 @@ const Capacity = 1 << 15
 // A Logger passes records to a slog.Logger in order, without blocking on its
 // handler.
 type Logger struct {
-	logger *slog.Logger
-	Queue[slog.Record]
+	logger *slog.Logger // nil for slog.Default()
+	Queue[line]
+
+	mu      sync.Mutex
+	outages map[string]time.Time // when WarnOfOutage last logged each message
 }
 
-// NewLogger returns a Logger that writes to logger.
+// A line is a record with the logger that was in use when it was made.
+type line struct {
+	to     *slog.Logger
+	record slog.Record
+}
+
+// NewLogger returns a Logger that writes to logger. If logger is nil, it writes
+// only warnings and errors, to [slog.Default].
 func NewLogger(logger *slog.Logger) *Logger {
-	l := &Logger{logger: logger}
-	l.Handle, l.Dropped = l.write, droppedRecord
+	l := &Logger{logger: logger, outages: make(map[string]time.Time)}
+	l.Handle, l.Dropped = line.write, l.droppedLine
 	return l
 }
 
+// IsDefault reports whether the program has asked for no logs. It should then
+// get none while it is healthy.
+func (l *Logger) IsDefault() bool { return l.logger == nil }
+
 // Silent reports whether all records are discarded.
-func (l *Logger) Silent() bool { return l.logger.Handler() == slog.DiscardHandler }
+func (l *Logger) Silent() bool { return !l.IsDefault() && l.logger.Handler() == slog.DiscardHandler }
+
+// loggerFor returns where records of the given level go, or nil.
+func (l *Logger) loggerFor(level slog.Level) *slog.Logger {
+	if l.IsDefault() && level >= slog.LevelWarn {
+		return slog.Default()
+	}
+	return l.logger
+}
 
 // Enabled reports whether the handler wants records of the given level.
 func (l *Logger) Enabled(level slog.Level) bool {
 	defer func() { _ = recover() }() // as in write
-	return l.logger.Enabled(context.Background(), level)
+	to := l.loggerFor(level)
+	return to != nil && to.Enabled(context.Background(), level)
 }
 
 // Debug logs at slog.LevelDebug. It asks the handler first, so that records that
@@ -47,29 +71,47 @@ func (l *Logger) Info(message string, args ...any) { l.log(slog.LevelInfo, messa
 // Warn logs at slog.LevelWarn.
 func (l *Logger) Warn(message string, args ...any) { l.log(slog.LevelWarn, message, args) }
 
+// outagePause is the least time between equal warnings of WarnOfOutage.
+const outagePause = 10 * time.Second
+
+// WarnOfOutage is Warn for a message that one outage causes for every lock in use.
+// The default logger gets only one of them in each outagePause.
+func (l *Logger) WarnOfOutage(message string, args ...any) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.IsDefault() || time.Since(l.outages[message]) >= outagePause {
+		l.outages[message] = time.Now()
+		l.log(slog.LevelWarn, message, args)
+	}
+}
+
 // Error logs at slog.LevelError.
 func (l *Logger) Error(message string, args ...any) { l.log(slog.LevelError, message, args) }
 
 func (l *Logger) log(level slog.Level, message string, args []any) {
+	to := l.loggerFor(level)
+	if to == nil {
+		return
+	}
 	var caller [1]uintptr
 	runtime.Callers(3, caller[:])
 	record := slog.NewRecord(time.Now(), level, message, caller[0])
 	record.Add(args...)
-	l.Add(record, Capacity)
+	l.Add(line{to, record}, Capacity)
 }
 
-func droppedRecord(n int) slog.Record {
+func (l *Logger) droppedLine(n int) line {
 	record := slog.NewRecord(time.Now(), slog.LevelWarn, "redislock: lines are missing here, since the logger is too slow", 0)
 	record.Add("lines", n)
-	return record
+	return line{l.loggerFor(record.Level), record}
 }
 
 // write calls the handler. A panic is ignored, since there is nowhere to log
 // it.
-func (l *Logger) write(record slog.Record) {
+func (l line) write() {
 	defer func() { _ = recover() }()
-	handler, ctx := l.logger.Handler(), context.Background()
-	if handler.Enabled(ctx, record.Level) {
-		_ = handler.Handle(ctx, record)
+	handler, ctx := l.to.Handler(), context.Background()
+	if handler.Enabled(ctx, l.record.Level) {
+		_ = handler.Handle(ctx, l.record)
 	}
 }

@@ -2,6 +2,7 @@ package fakeredis
 
 import (
 	"context"
+	"log"
 	"log/slog"
 	"strings"
 	"sync"
@@ -66,4 +67,16 @@ type hookedLog struct {
 func (l hookedLog) Handle(ctx context.Context, r slog.Record) error {
 	l.before(r)
 	return l.Log.Handle(ctx, r)
+}
+
+// CaptureDefaultLog sends the records of slog.Default to r.Log until the test
+// ends. The test must not be parallel.
+func (r *Redis) CaptureDefaultLog() {
+	logger, output, flags := slog.Default(), log.Writer(), log.Flags()
+	slog.SetDefault(slog.New(r.Log)) // redirects package log too
+	r.T.Cleanup(func() {
+		slog.SetDefault(logger)
+		log.SetOutput(output)
+		log.SetFlags(flags)
+	})
 }

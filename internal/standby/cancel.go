@@ -1,31 +1,17 @@
-package leader
+package standby
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/redislock/redislock"
 )
 
-// withContextError makes err match ctx.Err() if ctx has ended.
-func withContextError(ctx context.Context, err error) error {
-	switch {
-	case ctx.Err() == nil:
-		return err
-	case onlyCancellation(ctx, err):
-		return ctx.Err()
-	case errors.Is(err, ctx.Err()):
-		return err
-	}
-	return fmt.Errorf("%w; %w", err, ctx.Err())
-}
-
-// onlyCancellation reports whether err says nothing but that ctx has ended. A
+// OnlyCancellation reports whether err says nothing but that ctx has ended. A
 // leader that fails to flush at shutdown joins that failure with ctx.Err(), so
 // every branch of err must lead to the end of ctx.
-func onlyCancellation(ctx context.Context, err error) bool {
+func OnlyCancellation(ctx context.Context, err error) bool {
 	cause := context.Cause(ctx)
 	ended := func(err error) bool { return errors.Is(err, ctx.Err()) || errors.Is(err, cause) }
 	if errors.Is(err, cause) && errors.Is(cause, err) { // the cause may be a join itself
@@ -42,5 +28,5 @@ func onlyCancellation(ctx context.Context, err error) bool {
 	if !slices.ContainsFunc(parts, ended) {
 		return ended(err)
 	}
-	return !slices.ContainsFunc(parts, func(part error) bool { return !onlyCancellation(ctx, part) })
+	return !slices.ContainsFunc(parts, func(part error) bool { return !OnlyCancellation(ctx, part) })
 }
