@@ -22,7 +22,9 @@ const MaxNames = 100_000
 
 // AcquireAll acquires all the named locks, each with a lease of ttl, or none of
 // them. The order of names does not matter, and duplicates are ignored. Calls
-// with overlapping names cannot deadlock.
+// with overlapping names cannot deadlock. Code that nests locks on the same
+// names must take them in ascending order, or it and these calls can block each
+// other.
 //
 // A large set takes several round trips, so ttl and any time limit must allow
 // for its size. With WithWait(0), exactly one of several simultaneous calls for
@@ -99,9 +101,9 @@ func (lk *Locker) acquireAll(ctx context.Context, names []string, ttl time.Durat
 //   - Before it waits, it releases the names after that one. A waiter thus holds
 //     only smaller names, so waiters cannot form a cycle.
 //   - It keeps the smaller names only for as long as the call has taken so far.
-//     A long section therefore does not tie up other names, and a deadlock with
-//     code that locks in another order resolves itself. Releasing them at once
-//     would starve the call, since two busy names may never be free together.
+//     A long section therefore does not tie up other names. Releasing them at
+//     once would starve the call, since two busy names may never be free
+//     together.
 //
 // Each name has its own requests. One script for all of them would not work on
 // a cluster, and a sharding proxy may silently run it on the first key's shard.

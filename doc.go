@@ -11,7 +11,8 @@
 //		})
 //
 // An error from WithLock does not always mean that the work was not done, since
-// the release can fail too. The package example tells the outcomes apart.
+// the release can fail too; see [ErrNotReleased]. The package example tells the
+// outcomes apart. Warnings go to the default logger of package slog.
 //
 // [Locker.TryWithLock] skips the function if the name is taken.
 // [Locker.Acquire] and [Locker.TryAcquire] leave the release to the caller.

@@ -12,10 +12,14 @@ import (
 // These errors are returned wrapped in an [*Error]; test for them with
 // errors.Is.
 //
-// There is no sentinel for an outage. An error that matches neither one of
-// these nor a context error usually means that Redis was unreachable or
-// rejected the request. Use errors.As with a redis.Error to get the server's
-// reply.
+// There is no sentinel for an outage. Under WithLock it matches ErrNotRun or
+// ErrNotReleased, which say only how far the call got. An error that matches no
+// other of these, and no context error, usually means that Redis was
+// unreachable or rejected the request. Use errors.As with a redis.Error to get
+// the server's reply.
+//
+// The error of a canceled call also matches the cause of its context. Under
+// errgroup, that is the error of another goroutine.
 var (
 	// ErrNotAcquired means that the lock is held, or that another process is
 	// ahead in the queue. TryAcquire returns it at once. Acquire returns it
@@ -46,6 +50,13 @@ var (
 	// its function. The error of a nested call matches it too; the Key of the
 	// [*Error] tells the two apart.
 	ErrNotRun = errors.New("function was not run")
+
+	// ErrNotReleased means that the function of WithLock, TryWithLock or
+	// WithLocks succeeded and no loss was seen, but the release failed. From
+	// Once, it means that the tick is complete. Do not repeat the work. The
+	// Locker keeps trying to release the lock, which otherwise expires. As with
+	// ErrNotRun, the error of a nested call can match it too.
+	ErrNotReleased = errors.New("lock was not released")
 
 	// ErrDeadlock means that a call would wait for its own caller: its context
 	// comes from a WithLock or WithLocks call on the same Locker that holds the
@@ -130,6 +141,21 @@ type notRunError struct{ cause error }
 
 func (e notRunError) Error() string   { return e.cause.Error() }
 func (e notRunError) Unwrap() []error { return []error{e.cause, ErrNotRun} }
+
+// A notReleasedError is the same for ErrNotReleased.
+type notReleasedError struct{ cause error }
+
+func (e notReleasedError) Error() string   { return e.cause.Error() }
+func (e notReleasedError) Unwrap() []error { return []error{e.cause, ErrNotReleased} }
+
+// markNotReleased makes the error of a release match ErrNotReleased, unless it
+// reports a loss. It changes err in place, which keeps its type.
+func markNotReleased(err error) {
+	var e *Error
+	if own.As(err, &e) && !own.Is(err, ErrNotHeld) {
+		e.Err = notReleasedError{e.Err}
+	}
+}
 
 // quote returns text quoted on one line and truncated to maxText.
 func quote(text string) string {

@@ -19,7 +19,7 @@ import (
 // detached or lost, and never becomes valid again.
 //
 // Its methods are safe for concurrent use. On a nil or zero Lock they return
-// errors or zero values instead of panicking.
+// errors or zero values instead of panicking, and its contexts are canceled.
 type Lock struct {
 	lk       *Locker
 	spec     *protocol.Spec // owned by claim

@@ -41,6 +41,7 @@ const (
 // WithLock waits up to 5 seconds for the release, and only 750 ms after a loss,
 // a panic or the end of ctx. If the release fails or takes longer, WithLock
 // returns an error and keeps trying in the background; see [Locker.Drain].
+// That error matches [ErrNotReleased] if fn succeeded and no loss was seen.
 //
 // WithLock panics if fn is nil.
 func (lk *Locker) WithLock(ctx context.Context, name string, ttl time.Duration, fn func(ctx context.Context, lock *Lock) error, opts ...AcquireOption) error {
@@ -106,7 +107,11 @@ func runUnder[G guard](ctx context.Context, g G, fn func(context.Context, G) err
 		case lost != nil && errors.Is(err, lost): // possibly as the cause of fn's context
 			lost = nil
 		}
-		err = join(err, joinLoss(lost, g.finish(ctx, returned)))
+		released := g.finish(ctx, returned)
+		if err == nil && lost == nil {
+			markNotReleased(released)
+		}
+		err = join(err, joinLoss(lost, released))
 		g.flushLog(ctx, err)
 	}()
 	err = fn(&sectionContext{Context: guarded, guard: g, outer: sectionOf(ctx)}, g)
