@@ -41,6 +41,7 @@ type Lock struct {
 	listed       bool // in Locker.handles
 	unattended   bool // neither renewed nor released by the library
 	lossLogged   bool
+	doubted      bool          // see warnOfDoubt
 	minHold      time.Duration // counted from the grant
 	extending    chan struct{} // serializes Extend; allocated on demand
 	release      *release      // the latest release, or nil
@@ -49,7 +50,8 @@ type Lock struct {
 
 	// unanswered is the first attempt to release that may have run without a
 	// reply. Only the running release accesses it.
-	unanswered releaseTime
+	unanswered    releaseTime
+	unansweredErr error
 }
 
 // newLock returns the handle for a grant.
@@ -455,7 +457,7 @@ func (l *Lock) warnLocked(warn func(string, ...any), message string, err error, 
 // flushLog waits briefly for the log record that accompanies err, if any,
 // because the program may exit as soon as it sees the error.
 func (l *Lock) flushLog(ctx context.Context, err error) {
-	if own.Is(err, ErrNotHeld) || own.Is(err, ErrLost) || own.As(err, new(*transport.PanicError)) {
+	if own.Is(err, ErrNotHeld) || own.Is(err, ErrLost) || own.As(err, new(*transport.PanicError)) || l.inDoubt() {
 		l.lk.log.Wait(ctx)
 	}
 }

@@ -288,7 +288,9 @@ func (ls *Locks) finish(ctx context.Context, returned bool) error {
 	return joinAll(slices.DeleteFunc(errs, isReleasedOrDetached))
 }
 
-func (ls *Locks) flushLog(ctx context.Context, err error) { ls.locks[0].flushLog(ctx, err) }
+func (ls *Locks) flushLog(ctx context.Context, err error) {
+	ls.locks[max(0, slices.IndexFunc(ls.locks, (*Lock).inDoubt))].flushLog(ctx, err)
+}
 
 // joinAll joins the non-nil errors in errs, which it modifies. A single error
 // is returned as it is.

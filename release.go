@@ -26,17 +26,10 @@ const releaseGrace = 25 * time.Millisecond
 // limited by the client's timeouts.
 //
 // If a reply is lost and the next request finds nothing, either the first
-// request freed the lock or it was already lost. Release succeeds, unless Redis
-// shows that the name had another holder before the first request was sent.
-// Redis shows only the last fence and the present holders, so a loss goes
-// unreported in these cases:
-//   - Nobody has acquired the name since, or its fence record is gone.
-//   - The other holder came so shortly before the first request that the order
-//     is in doubt: within about a round trip and a millisecond.
-//   - The name is acquired again between the two requests, as a busy one is.
-//     A reader that only joins the present shared holders does not count.
-//   - The lock is shared, and the name is free again or still has the group of
-//     holders that the lock belonged to.
+// request freed the lock or it was already lost. Release returns ErrNotHeld if
+// Redis shows that another holder came before the first request, and otherwise
+// succeeds. If the name has had another holder and the order is in doubt, as it
+// is on a busy name, Release also logs a warning.
 //
 // On a quorum, if one server shows another holder and the result depends on
 // servers that do not answer, Release fails with their errors.
@@ -156,7 +149,12 @@ func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, _
 		return !transport.IsTransient(err), err
 	case reply.Revoked, isRevoked(l.term.Err()):
 		return true, errRevoked
-	case reply.Found, l.freedByEarlierAttempt(reply):
+	case reply.Found:
+		return true, nil
+	case l.freedByEarlierAttempt(reply):
+		if reply.Doubted || backend.TakenSince(reply, l.fence) {
+			l.warnOfDoubt()
+		}
 		return true, nil
 	}
 	return true, ErrNotHeld
@@ -172,7 +170,7 @@ func (l *Lock) sendRelease(ctx context.Context, began releaseTime, unbatched boo
 			l.releaseSent() // a mock of the client writes nothing
 		}
 		if maybeExecuted && l.unanswered.at.IsZero() {
-			l.unanswered = began
+			l.unanswered, l.unansweredErr = began, err
 		}
 		l.lk.endHandoff(ctx, successor, reply, err)
 	}()
@@ -229,6 +227,20 @@ func (l *Lock) releaseSent() {
 func (l *Lock) freedByEarlierAttempt(reply protocol.ReleaseReply) bool {
 	return l.unanswered.inTime && !reply.Lost && !backend.TakenBefore(l.unanswered.at, reply, l.fence, l.spec.Keys.Shared)
 }
+
+// warnOfDoubt logs that a release has succeeded only for lack of evidence.
+//
+// A failover loses the lock and closes the connections. Over TLS, the release is
+// written to one of them and seems to lose its reply. On a busy name, the retry
+// then finds a holder that is too recent to prove anything.
+func (l *Lock) warnOfDoubt() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.doubted = true
+	l.logLoss("redislock: a retried release found that the name has had another holder; the work may have run twice", l.unansweredErr)
+}
+
+func (l *Lock) inDoubt() bool { return l.satisfies(func(l *Lock) bool { return l.doubted }) }
 
 // completeRelease records the result of r and wakes its callers. It runs
 // exactly once for each release, and does not block.

@@ -127,5 +127,15 @@ func TakenBefore(t time.Time, r protocol.ReleaseReply, fence int64, shared bool)
 	return later > fence && age-age/drift > time.Since(t)
 }
 
+// TakenSince reports whether r, a reply that did not find the token, shows that
+// the lock with the given fence has had another holder at any time. Those who
+// share the name in the lock's own group do not count.
+func TakenSince(r protocol.ReleaseReply, fence int64) bool {
+	if r.SharedSince > 0 {
+		return r.SharedSince > fence
+	}
+	return r.Exclusive || r.LastFence > fence
+}
+
 // ErrLate reports a grant whose lease had ended when the reply arrived.
 var ErrLate = errors.New("reply arrived after the lease had ended")

@@ -49,13 +49,16 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 					<-call.Done()
 				}
 			}
+			if transport.MaybeStale(err) { // likewise for the retries, which follow at once
+				time.Sleep(min(op.limit, cleanup.AttemptTimeout))
+			}
 			op.sweep(r)
 		}
 	}
 	reply := protocol.ReleaseReply{Sent: op.began, Found: r.won(), Revoked: r.lost() && revoked}
 	if r.lost() && !revoked && len(attempts) > 1 {
 		v := c.review(op.wait, attempts)
-		reply.Lost, reply.Revoked = v.lost, v.revoked
+		reply.Lost, reply.Doubted, reply.Revoked = v.lost, v.doubted, v.revoked
 		if v.open && a.InDoubt {
 			r.count(op.wait, r.complete) // so that the error names the silent nodes
 			err = undecided(ctx, r)
@@ -81,6 +84,7 @@ func (c *claim) recordRelease(r *round) [][]*transport.Call {
 type verdict struct {
 	lost    bool // no attempt can have found the token on a majority
 	open    bool // a node shows another holder, and the silent ones would decide
+	doubted bool // a node shows another holder, who may have come after the release
 	revoked bool
 }
 
@@ -98,7 +102,7 @@ func (c *claim) review(ctx context.Context, attempts [][]*transport.Call) verdic
 	}
 	done := make([]int, len(q.nodes)) // finished calls, by node
 	var absent, freed int
-	var taken, revoked bool
+	var taken, doubted, revoked bool
 	for range cap(finished) {
 		var i int
 		select {
@@ -111,6 +115,7 @@ func (c *claim) review(ctx context.Context, attempts [][]*transport.Call) verdic
 		}
 		t := c.testimonyOf(i, attempts)
 		taken, revoked = taken || t.taken, revoked || t.revoked
+		doubted = doubted || t.takenSince && t.mayHaveFreed && !t.found
 		switch {
 		case t.taken || !t.mayHaveFreed:
 			absent++
@@ -121,19 +126,21 @@ func (c *claim) review(ctx context.Context, attempts [][]*transport.Call) verdic
 			return verdict{lost: true, revoked: revoked}
 		}
 		if freed >= q.majority() {
-			return verdict{}
+			return verdict{doubted: doubted}
 		}
 	}
 	// Another holder has a majority too, so one of the nodes that answered would
 	// show it. If none does, the silent ones get the benefit of the doubt.
-	return verdict{open: taken}
+	return verdict{open: taken, doubted: doubted}
 }
 
 // A testimony sums up one node's replies to the attempts to release.
 type testimony struct {
 	answered     bool
+	found        bool // an attempt found the token
 	mayHaveFreed bool // an attempt or cleanup may have found the token
 	taken        bool // the name had another holder before the first attempt
+	takenSince   bool // it had one at any time
 	revoked      bool
 }
 
@@ -150,6 +157,7 @@ func (c *claim) testimonyOf(i int, attempts [][]*transport.Call) (t testimony) {
 		t.answered = t.answered || err == nil
 		t.mayHaveFreed = t.mayHaveFreed || reply.Found || transport.MaybeExecuted(err)
 		t.taken = t.taken || backend.TakenBefore(first.Sent, reply, fence, c.Keys.Shared)
+		t.found, t.takenSince = t.found || reply.Found, t.takenSince || backend.TakenSince(reply, fence)
 		t.revoked = t.revoked || reply.Revoked
 	}
 	return t

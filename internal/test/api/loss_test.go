@@ -176,7 +176,13 @@ func TestLostReplyIsNoLossAfterNextHolder(t *testing.T) {
 					r.Net.Cut() // the reply is lost
 				}
 				require.NoError(t, <-released)
-				require.Empty(t, nodes[0].Logged(""))
+				// A reader that came and went leaves the same record as a writer.
+				warnings := 1
+				if next == "sibling stays" || next == "none" && mode == nil {
+					warnings = 0
+				}
+				require.Equal(t, warnings, nodes[0].Log.Count(), "written before Release returns")
+				require.Len(t, nodes[0].Logged("has had another holder"), warnings)
 				time.Sleep(time.Minute)
 			})
 		}
