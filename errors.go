@@ -106,19 +106,20 @@ type Error struct {
 
 // Values of Error.Op.
 const (
-	opAcquire = "acquire"
-	opResume  = "resume"
-	opInspect = "inspect"
-	opRevoke  = "revoke"
-	opBreak   = "break"
-	opList    = "list"
-	opExtend  = "extend"
-	opTTL     = "ttl"
-	opRelease = "release"
-	opOnce    = "once"
-	opCheck   = "check"
-	opDrain   = "drain"
-	opHold    = "hold" // why a lock ended
+	opAcquire  = "acquire"
+	opResume   = "resume"
+	opInspect  = "inspect"
+	opRevoke   = "revoke"
+	opBreak    = "break"
+	opList     = "list"
+	opExtend   = "extend"
+	opTTL      = "ttl"
+	opRelease  = "release"
+	opOnce     = "once"
+	opLastTick = "last tick"
+	opCheck    = "check"
+	opDrain    = "drain"
+	opHold     = "hold" // why a lock ended
 )
 
 // maxText limits the bytes of a key or of metadata in an error message.

@@ -19,7 +19,8 @@ import (
 //
 // ran reports whether fn was called. The result is false, nil if the tick had
 // been completed, and true, nil if this call completed it. An error that kept
-// fn from running matches [ErrNotRun].
+// fn from running matches [ErrNotRun]. One that matches [ErrNotReleased] leaves
+// the tick complete.
 //
 // The tick is recorded if fn returns nil and still holds the lock, even if ctx
 // has ended. fn must therefore return an error if it stops early, and must not
@@ -36,7 +37,8 @@ import (
 //
 // The record is one key per name. It never expires or moves back, so a tick in
 // the future suppresses the job until then. A call that is skipped because of a
-// later tick that is ahead of the server's clock logs a warning.
+// later tick that is ahead of the server's clock logs a warning. So does a call
+// that runs a tick which is more than a minute ahead of that clock.
 //
 // The zero time and years outside 1 to 9999 are errors. [WithShared] and
 // [WithLimit] fail with errors.ErrUnsupported. [WithMinHold] applies only if fn
@@ -65,6 +67,28 @@ func (lk *Locker) Once(ctx context.Context, name string, tick time.Time, ttl tim
 	return ran, err
 }
 
+// LastTick returns the last tick that [Locker.Once] or package schedule has
+// completed under the name, in UTC, or the zero time if there is none. Inside a
+// job, that is the previous tick. On a quorum, it is the greatest record of a
+// majority.
+//
+// LastTick takes no lock and writes nothing. It blocks and fails as
+// [Locker.Inspect] does. A record that is not a tick is an error too.
+func (lk *Locker) LastTick(ctx context.Context, name string) (time.Time, error) {
+	var last protocol.Tick
+	keys, err := lk.keysFor(name)
+	if err == nil {
+		last, err = lk.backend.LastTick(ctx, &keys)
+	}
+	switch {
+	case err != nil:
+		return time.Time{}, lk.requestFailed(opLastTick, keys.Lock, err)
+	case last == protocol.NoTick:
+		return time.Time{}, nil
+	}
+	return last.Time(), nil
+}
+
 func checkOnce(tick time.Time, opts acquireOptions) error {
 	switch year := tick.UTC().Year(); {
 	case opts.shared:
@@ -86,24 +110,31 @@ func (l *Lock) tickPending(ctx context.Context, tick protocol.Tick) (bool, error
 	if err != nil {
 		return false, l.requestFailed(opOnce, notRunError{fmt.Errorf("reading the last tick: %w", err)})
 	}
-	if last > tick {
-		l.warnOfFutureTick(ctx, time.UnixMilli(int64(last)))
-	}
+	l.warnOfFutureTick(ctx, tick, last)
 	return last < tick, nil
 }
 
-// warnOfFutureTick logs a warning if the recorded tick has yet to come. Any
-// host's clock may be the wrong one, so the server's clock decides.
-func (l *Lock) warnOfFutureTick(ctx context.Context, recorded time.Time) {
+// maxTickLead is how far a tick may be ahead of the server's clock when it runs.
+const maxTickLead = time.Minute
+
+// warnOfFutureTick logs a warning if a time that has yet to come decides whether
+// tick runs. Any host's clock may be the wrong one, so the server's clock counts.
+func (l *Lock) warnOfFutureTick(ctx context.Context, tick, last protocol.Tick) {
 	now := time.Now()
 	if l.granted != 0 { // the record was written before the grant
 		now = time.UnixMicro(l.granted)
 	}
-	if recorded.After(now) {
+	switch {
+	case last > tick && last.Time().After(now):
 		l.lk.log.Warn("redislock: a job is skipped until a tick in the future; delete its record to reset it",
-			"key", l.spec.Keys.Lock, "until", recorded.UTC(), "record", l.spec.Keys.TickRecord())
-		l.lk.log.Wait(ctx)
+			"key", l.spec.Keys.Lock, "until", last.Time(), "record", l.spec.Keys.TickRecord())
+	case last < tick && tick.Time().Sub(now) > maxTickLead:
+		l.lk.log.Warn("redislock: a job runs before its tick is due on the server's clock; check the clocks",
+			"key", l.spec.Keys.Lock, "tick", tick.Time(), "ahead", tick.Time().Sub(now).Round(time.Second))
+	default:
+		return
 	}
+	l.lk.log.Wait(ctx)
 }
 
 // recordTick records tick as completed. It keeps trying for a while after ctx

@@ -17,7 +17,7 @@ var sources embed.FS
 //	swap      moves the lock to a new token
 //	release   deletes the lock if the token matches, and serves the queue
 //	keep      releases a lock that has a minimum hold
-//	tick      reads or records the last tick of Once if the token matches
+//	tick      reads the last tick of Once, or records it if the token matches
 //	inspect   reads the state of a name
 //	revoke    replaces the holder with a marker
 //	break     removes the holder and serves the queue

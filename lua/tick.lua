@@ -1,7 +1,8 @@
 -- Reads the last tick that was completed under a name, or raises it, if the token
 -- holds the lock. The record is a Unix time in ms and does not expire.
 --
--- Keys: lock and tick.
+-- Keys: lock and tick. A caller that holds no lock passes the tick twice, and can
+-- only read. Its token serves only to tag the reply.
 -- Replies:
 --   "DONE[ tick]"   the record, if there is one
 --   "NOT_HELD"      the token does not hold the lock
@@ -15,7 +16,8 @@ local token, tick = ARGV[1], ARGV[2]
 
 local current = redis.pcall('GET', KEYS[1])
 if failed(current) then return refused('GET', current) end
-if not owns(current, token) then return answer(token, not_held(NOT_HELD)) end
+local reads_only = KEYS[1] == KEYS[2] and not tick
+if not reads_only and not owns(current, token) then return answer(token, not_held(NOT_HELD)) end
 
 local last = redis.pcall('GET', KEYS[2])
 if failed(last) then return refused('GET', last) end

@@ -28,6 +28,8 @@ type Backend interface {
 	Remove(ctx context.Context, a protocol.Removal) (was protocol.InspectReply, err error)
 	// Tick makes one attempt to read or record the last completed tick of a name.
 	Tick(ctx context.Context, a protocol.TickArgs) (protocol.TickReply, error)
+	// LastTick reads that tick without holding the lock.
+	LastTick(ctx context.Context, keys *protocol.Keys) (protocol.Tick, error)
 	// Coalesce batches the next n requests. See [transport.Engine].
 	Coalesce(n int)
 	// NodeFor returns the server that pushes grants for key, and a client to

@@ -65,6 +65,15 @@ func (s *Single) Tick(ctx context.Context, a protocol.TickArgs) (protocol.TickRe
 	return protocol.ParseTick(reply)
 }
 
+// LastTick implements [Backend].
+func (s *Single) LastTick(ctx context.Context, keys *protocol.Keys) (protocol.Tick, error) {
+	_, reply, err := s.conn.SendWithRetry(ctx, protocol.LastTickRequest(s.cfg, s.replyTimeout(0), keys))
+	if err != nil {
+		return 0, err
+	}
+	return protocol.ParseLastTick(reply)
+}
+
 // Coalesce implements [Backend].
 func (s *Single) Coalesce(n int) { s.conn.Coalesce(n) }
 

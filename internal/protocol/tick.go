@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"crypto/rand"
 	"math"
 	"strings"
 	"time"
@@ -13,6 +14,9 @@ type Tick int64
 
 // NoTick stands for a missing record, and precedes every tick.
 const NoTick Tick = math.MinInt64
+
+// Time returns the time of t, in UTC.
+func (t Tick) Time() time.Time { return time.UnixMilli(int64(t)).UTC() }
 
 // TickRecord returns the key of the last completed tick.
 func (k *Keys) TickRecord() string {
@@ -44,6 +48,22 @@ func (a *TickArgs) Request(cfg *Config, timeout time.Duration) transport.Request
 		}
 	}
 	return r
+}
+
+// LastTickRequest returns the request that reads the record without the lock.
+func LastTickRequest(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
+	tag, record := tagOf(rand.Text()), keys.TickRecord()
+	r := cfg.Scripts["tick"].Request(timeout, []any{record, record}, tag)
+	r.Tag = tag
+	return r
+}
+
+// ParseLastTick parses the reply to a [LastTickRequest].
+func ParseLastTick(reply string) (Tick, error) {
+	if r, err := ParseTick(reply); err != nil || r.Held {
+		return r.Last, err
+	}
+	return 0, transport.Unexpected(reply)
 }
 
 // TickReply is the result of tick.lua.

@@ -38,3 +38,24 @@ func (q *Quorum) Tick(ctx context.Context, a protocol.TickArgs) (protocol.TickRe
 	}
 	return protocol.TickReply{Held: true, Last: last}, nil
 }
+
+// LastTick returns the greatest record of the first majority that answers, which
+// shares a node with any that has recorded a tick.
+func (q *Quorum) LastTick(ctx context.Context, keys *protocol.Keys) (protocol.Tick, error) {
+	last := protocol.NoTick
+	read := func(_ *node, reply string) (bool, error) {
+		tick, err := protocol.ParseLastTick(reply)
+		if err == nil {
+			last = max(last, tick)
+		}
+		return true, err
+	}
+	err := retry(ctx, func(wait context.Context) error {
+		r := q.send(ctx, q.nodes, read, same(protocol.LastTickRequest(&q.cfg, q.nodeTimeout(0), keys)))
+		if r.count(wait, r.winnerKnown); !r.won() {
+			return undecided(ctx, r)
+		}
+		return nil
+	})
+	return last, err
+}

@@ -69,7 +69,7 @@ func TestOnceWarnsOfTickInFuture(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				now, lk := time.Now(), r.locker(redislock.WithLogger(slog.New(r.Log)))
 				r.SetTime(now.Add(c.server))
-				requireTick(t, lk, now.Add(c.record).UnixMilli(), true)
+				requireTick(t, redislock.New(r.Client, redislock.WithLogger(nil)), now.Add(c.record).UnixMilli(), true)
 				requireTick(t, lk, now.Add(c.tick).UnixMilli(), false)
 				if !c.warns {
 					require.Empty(t, r.Logged(""))
@@ -80,6 +80,21 @@ func TestOnceWarnsOfTickInFuture(t *testing.T) {
 				r.Del(tickKey)
 				requireTick(t, lk, now.Add(c.tick).UnixMilli(), true)
 			})
+		})
+	}
+}
+
+func TestOnceWarnsOfTickThatRunsEarly(t *testing.T) {
+	for ahead, warnings := range map[time.Duration]int{-8 * time.Hour: 0, 5 * time.Second: 0, 8 * time.Hour: 1} {
+		onEachBackend(t, ahead.String(), func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+			for _, r := range nodes {
+				r.SetTime(time.Now().Add(-ahead))
+			}
+			tick := time.Now().UnixMilli()
+			requireTick(t, newLocker(), tick, true)
+			requireTick(t, newLocker(), tick, false)
+			require.Len(t, nodes[0].Logged(""), warnings)
+			require.Len(t, nodes[0].Logged("ahead=8h0m0s"), warnings)
 		})
 	}
 }
