@@ -21,7 +21,7 @@ func (lk *Locker) settings(name string, ttl time.Duration, opts []AcquireOption)
 	keys, err := lk.keysFor(name)
 	s := access.Settings{Log: lk.log, Key: keys.Lock, Shared: o.shared, Wait: protocol.MaxLease}
 	if o.hasWait {
-		s.Wait = o.wait
+		s.Wait, s.WaitIsDefault = o.wait, !acquireOptions{}.with(opts).hasWait
 	}
 	if err = cmp.Or(err, checkTTL(ttl), o.check(lk.opts.quorum)); err != nil {
 		s.Invalid = &Error{Op: opAcquire, Key: keys.Lock, Err: notRunError{err}}

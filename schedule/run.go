@@ -33,8 +33,8 @@ import (
 //
 // [redislock.WithWait] shortens the wait for a held lock, and a host that has
 // stopped waiting does not take the tick over. A WithWait among the Locker's
-// defaults counts too. To override it, pass a WithWait that covers the longest
-// time between two ticks.
+// defaults counts too, and Run warns the first time that it ends a wait. To
+// override it, pass a WithWait that covers the longest time between two ticks.
 //
 // Failed jobs, outages, and ticks that are dropped or caught up on go to the
 // Locker's logger, and Run carries on. It stops at an error that waiting cannot
@@ -68,9 +68,10 @@ type runner struct {
 	opts     []redislock.AcquireOption
 	clock    func() time.Time
 
-	host   *standby.Host
-	missed time.Time // the tick from before the start that CatchUp takes up, if any
-	behind bool      // the current series of dropped ticks has been logged
+	host         *standby.Host
+	missed       time.Time // the tick from before the start that CatchUp takes up, if any
+	behind       bool      // the current series of dropped ticks has been logged
+	warnedOfWait bool
 }
 
 // now reads the wall clock alone, since ticks are times of day.
@@ -174,6 +175,9 @@ func (r *runner) runTick(ctx context.Context, tick, next time.Time) error {
 		}
 		if r.until(next) > 0 {
 			r.behind = false
+			if refused && ctx.Err() == nil && wait >= r.host.Wait {
+				r.gaveUp(tick)
+			}
 		} else if refused {
 			r.fellBehind(tick)
 		}
@@ -218,4 +222,14 @@ func (r *runner) fellBehind(tick time.Time) {
 		r.host.Log.Warn("redislock: a scheduled job is behind; going on with the newest tick", "key", r.host.Key, "tick", tick)
 	}
 	r.behind = true
+}
+
+// gaveUp logs once that a WithWait from the Locker's defaults has ended the wait
+// for tick. That limit was probably meant for other calls.
+func (r *runner) gaveUp(tick time.Time) {
+	if r.host.WaitIsDefault && !r.warnedOfWait {
+		r.host.Log.Warn("redislock: a default WithWait keeps this host from taking a job over; pass a longer WithWait to schedule.Run",
+			"key", r.host.Key, "tick", tick, "wait", r.host.Wait)
+	}
+	r.warnedOfWait = true
 }

@@ -206,6 +206,30 @@ func TestLongWaitOverridesDefaultWait(t *testing.T) {
 	}
 }
 
+func TestDefaultWaitThatGivesUpATickWarnsOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		byDefault time.Duration
+		option    redislock.AcquireOption
+		warnings  int
+	}{
+		"short default":       {time.Second, nil, 1},
+		"no wait by default":  {0, nil, 1},
+		"until the next tick": {time.Hour, nil, 0},
+		"chosen for the job":  {time.Second, redislock.WithWait(time.Second), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				f.first = takes(4 * period)
+				f.start(time.Second)
+				f.defaults = []redislock.AcquireOption{redislock.WithWait(c.byDefault)}
+				f.start(0, c.option)
+				f.runsAt(4 * period)
+				require.Len(t, f.Logged("WithWait"), c.warnings)
+			})
+		})
+	}
+}
+
 func TestWithWaitForgoesTakeover(t *testing.T) {
 	for wait, runs := range map[time.Duration]int{0: 1, time.Second: 1, time.Hour: 2} {
 		inFleet(t, func(t *testing.T, f *fleet) {

@@ -19,9 +19,10 @@ var ForTerm any
 
 // Settings combine the arguments of a call with the defaults of its Locker.
 type Settings struct {
-	Log     *dispatch.Logger
-	Key     string // prefix + name
-	Shared  bool
-	Wait    time.Duration // the WithWait limit, or else a century
-	Invalid error         // why the call would reject its arguments, or nil
+	Log           *dispatch.Logger
+	Key           string // prefix + name
+	Shared        bool
+	Wait          time.Duration // the WithWait limit, or else a century
+	WaitIsDefault bool          // Wait comes from WithDefaults
+	Invalid       error         // why the call would reject its arguments, or nil
 }
