@@ -40,6 +40,10 @@ func subcommands() []subcommand {
 			flags: flags{(*options).jsonFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: show,
 		},
 		{
+			name: "last", args: "NAME", summary: "print the last completed tick of a job", description: aboutLast,
+			flags: flags{(*options).maxAgeFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: lastTick,
+		},
+		{
 			name: "watch", args: "[PATTERN]", summary: "list the names that are taken, continuously",
 			description: aboutWatch, maxArgs: 1, run: watch,
 		},

@@ -70,7 +70,8 @@ func TestDocsCrontab(t *testing.T) {
 	writeScript(t, dir, "logger", "#!/bin/sh\ncat")
 	jobs := regexp.MustCompile(`(?m)^(?:\S+ ){4}\S+ +(redislock .*)$`).FindAllStringSubmatch(docBlock(t, "REDIS_URL="), -1)
 	require.Len(t, jobs, 2)
-	for i, runs := range []int{1, 2} { // the first has a minimum hold
+	for i, runs := range []int{1, 2} { // the first completes a tick
+		jobs[i][1] = strings.Replace(jobs[i][1], "-once 1m", oneTick, 1)
 		ran := 0
 		for range 2 {
 			job := exec.Command("sh", "-c", regexp.MustCompile(`/srv/\w+`).ReplaceAllString(jobs[i][1], "echo run"))

@@ -29,6 +29,14 @@ command exits. It renews the lease in the background.
 While run waits, it outlasts an outage of Redis, and reports it. It exits with
 69 once its credentials have been rejected for as long as -ttl.
 
+With -once, machines share a crontab line. The tick is the start of run, rounded
+down to the period, and the command gets it as LOCK_TICK. Status 0 under a valid
+lock completes the tick, and every other run of that tick then exits with 0.
+After a failure, a run that waits takes the tick over. Use 1m for every crontab
+line, however rarely it runs.
+
+  0 3 * * *  redislock run -once 1m -wait 2h report -- timeout 1h /srv/report
+
 A duration is a number of seconds, or has units: 0.5, 500ms, 1h30m, 1d.
 
 flock's flags -n, -w, -s, -x, -e, -E and -c work too, as do their long forms and
@@ -68,6 +76,12 @@ name, metadata, since, ttl_ms (the remaining lease, or -1 without an expiry),
 fence, queue (the metadata of the waiters), kept (released, but within its
 minimum hold), revoked, shared, holders (their number) and held_by (their
 metadata).`
+
+	aboutLast = `The tick is the last one that run -once or a Go program has completed, in
+RFC 3339 and UTC. The status is 1 if there is none, or if it is older than
+-max-age. Allow for the time between two runs, plus the length of a run.
+
+  redislock last -max-age 26h report`
 
 	aboutWatch = `The table is refreshed every second, or less often if listing is slow, so that
 watch uses about 3% of the time of Redis at most. Without a terminal it prints a

@@ -36,10 +36,9 @@ func (s *servers) identity() string {
 }
 
 // heldVariableValue returns the value of heldVariable for the command.
-func (r *runner) heldVariableValue(locks *redislock.Locks) string {
+func (r *runner) heldVariableValue(locks []*redislock.Lock) string {
 	entries := strings.Fields(os.Getenv(heldVariable))
-	for _, name := range r.names {
-		lock := locks.Lock(name)
+	for _, lock := range locks {
 		owner := digest(lock.Token())
 		if r.shared {
 			owner = r.servers.identity() + ":" + strconv.Itoa(os.Getpid())

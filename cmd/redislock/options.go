@@ -19,6 +19,7 @@ type options struct {
 	servers servers
 
 	ttl, wait, minHold, grace duration
+	once, maxAge              duration
 	try, shared               bool
 	limit, takenStatus        int
 	metadata, shellLine       string
@@ -59,8 +60,10 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 		"The lease is renewed each time a third of it has passed.")
 	flags.Var(&o.wait, "wait", "wait at most `DURATION` for names that are taken (default: no limit)")
 	flags.BoolVar(&o.try, "try", false, "do not wait")
-	flags.Var(&o.minHold, "min-hold", "keep the names for at least `DURATION`, even if the command exits sooner;\n"+
-		"for jobs that several machines start at the same time")
+	flags.Var(&o.minHold, "min-hold", "keep the names for at least `DURATION`, even if the command exits sooner")
+	o.once = duration{min: time.Second}
+	flags.Var(&o.once, "once", "complete the command once among all runs that start in the same `PERIOD`;\n"+
+		"use 1m in a crontab")
 	flags.Var(&o.grace, "grace", "allow at most `DURATION` between SIGTERM and SIGKILL")
 	flags.StringVar(&o.metadata, "metadata", "", "describe the holder to others with `TEXT` (default: host/pid command)")
 	flags.BoolFunc("shared", "take shared (read) locks, which exclude only exclusive holders", o.setShared)
@@ -83,6 +86,10 @@ func (o *options) setShared(text string) (err error) {
 }
 
 func (o *options) jsonFlag(flags *flag.FlagSet) { flags.BoolVar(&o.json, "json", false, "print JSON") }
+
+func (o *options) maxAgeFlag(flags *flag.FlagSet) {
+	flags.Var(&o.maxAge, "max-age", "exit with 1 if the tick is older than `DURATION`")
+}
 
 func (o *options) yesFlag(flags *flag.FlagSet) {
 	flags.BoolVar(&o.yes, "yes", false, "do not ask")

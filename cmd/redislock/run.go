@@ -26,6 +26,7 @@ import (
 type runner struct {
 	*options
 	names      []string
+	tick       time.Time // zero without -once
 	command    *exec.Cmd
 	locker     *redislock.Locker
 	supervisor *job.Supervisor
@@ -43,6 +44,9 @@ func run(o *options, args arguments) error {
 		return err
 	}
 	r := &runner{options: o, names: args.positional, renewed: make(chan struct{}, 1)}
+	if o.once.given {
+		r.tick = tickAt(time.Now(), o.once.value)
+	}
 	if r.command, err = lookPath(line); err != nil {
 		return err
 	}
@@ -71,6 +75,10 @@ func (o *options) commandLine(args arguments) ([]string, error) {
 		return nil, usageErrorf("run: -try and -wait exclude each other")
 	case o.shared && o.minHold.value > 0:
 		return nil, usageErrorf("run: -min-hold needs an exclusive lock, not -shared or -limit")
+	case o.once.given && o.shared:
+		return nil, usageErrorf("run: -once needs an exclusive lock, not -shared or -limit")
+	case o.once.given && len(names) > 1:
+		return nil, usageErrorf("run: -once takes one name")
 	case o.shellLine != "" && args.dashes:
 		return nil, usageErrorf("run: -c and a command after -- exclude each other")
 	case o.shellLine != "":
@@ -113,7 +121,7 @@ func (r *runner) run() (err error) {
 	interrupted, stopSignals := r.interruptible()
 	defer stopSignals()
 	r.locker, err = r.servers.connect(interrupted, r.ttl.value,
-		redislock.WithObserver(r.observe), redislock.WithLogger(slog.New(outageHandler{r})))
+		redislock.WithObserver(r.observe), redislock.WithLogger(slog.New(noticeHandler{r})))
 	if err == nil {
 		err = r.checkNesting(interrupted)
 	}
@@ -128,14 +136,19 @@ func (r *runner) run() (err error) {
 		stopWatching()
 		stopSignals()
 	}
+	hold := r.holdAll
+	if r.once.given {
+		hold = r.holdForTick
+	}
 	var result error
-	err = r.locker.WithLocks(ctx, r.names, r.ttl.value, func(held context.Context, locks *redislock.Locks) error {
+	err = hold(ctx, func(held context.Context, locks []*redislock.Lock) bool {
 		stopWaiting()
 		if ctx.Err() == nil {
 			result = r.supervise(held, locks)
 		}
-		return nil
-	}, r.acquireOptions()...)
+		var exit *exitError
+		return errors.As(result, &exit) && exit.status == statusOK && !r.aborted
+	})
 	stopWaiting()
 	r.servers.drain(r.locker)
 
@@ -148,13 +161,32 @@ func (r *runner) run() (err error) {
 		return r.acquireError(err)
 	case r.aborted:
 		return withStatus(statusLost, nil)
-	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
+	case isLoss(err):
 		return withStatus(statusLost,
 			fmt.Errorf("the lock ended before the command, which may have run together with another: %w", err))
 	case err != nil:
 		r.notices.addf("the release failed, so the name may stay taken for %s: %v", formatDuration(max(r.ttl.value, r.minHold.value)), err)
 	}
 	return result
+}
+
+// work runs the job under locks, which has one lock for each of the runner's names.
+type work func(held context.Context, locks []*redislock.Lock) (succeeded bool)
+
+// holdAll calls work while it holds all names. It returns only errors of the locks.
+func (r *runner) holdAll(ctx context.Context, work work) error {
+	return r.locker.WithLocks(ctx, r.names, r.ttl.value, func(held context.Context, set *redislock.Locks) error {
+		var locks []*redislock.Lock
+		for _, name := range r.names {
+			locks = append(locks, set.Lock(name))
+		}
+		work(held, locks)
+		return nil
+	}, r.acquireOptions()...)
+}
+
+func isLoss(err error) bool {
+	return errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld)
 }
 
 func (r *runner) acquireOptions() []redislock.AcquireOption {
@@ -196,103 +228,6 @@ func (r *runner) interruptible() (_ context.Context, stop func()) {
 		close(stopped)
 		wg.Wait()
 	})
-}
-
-// supervise runs the job and returns its result once it is over.
-func (r *runner) supervise(held context.Context, locks *redislock.Locks) error {
-	events := r.supervisor.Start(job.Spec{
-		Path: r.command.Path, Args: r.command.Args, Env: r.environment(locks), TTL: r.ttl.value, Grace: r.grace.value,
-	}, r.leaseEnd(locks))
-	lost := held.Done()
-	for {
-		select {
-		case <-r.renewed:
-			if end := r.leaseEnd(locks); locks.Err() == nil {
-				r.supervisor.Renew(end)
-			}
-		case s := <-r.supervisor.Signals():
-			r.supervisor.Forward(s)
-			r.ctrlC = r.ctrlC || s == job.Signal{Number: unix.SIGINT, ToGroup: true}
-		case <-lost:
-			lost = nil
-			r.supervisor.Terminate()
-			r.abortf("%v; the command is told to end", r.servers.withLockName(context.Cause(held)))
-		case e := <-events:
-			switch e.Kind {
-			case job.Expiring:
-				r.abortf("the lease was not renewed in time; the command is told to end")
-			case job.Killed:
-				r.notices.addf("the command has not ended within %s and is killed", formatDuration(e.Grace))
-			case job.GuardDied:
-				r.abortf("the guard process died, so the command was killed")
-				return nil
-			case job.StartFailed:
-				return startError(r.command.Path, e.Errno)
-			case job.Exited:
-				return r.exitStatus(e)
-			}
-		}
-	}
-}
-
-// abortf records that the job is being ended, and reports the first reason.
-func (r *runner) abortf(format string, args ...any) {
-	if !r.aborted {
-		r.aborted = true
-		r.notices.addf(format, args...)
-	}
-}
-
-func (r *runner) exitStatus(e job.Event) error {
-	if e.Signal == 0 {
-		return withStatus(e.Status, nil)
-	}
-	if e.Signal == unix.SIGINT && !r.ctrlC {
-		// Ctrl-C can end the command before our own copy of it is classified.
-		select {
-		case s := <-r.supervisor.Signals():
-			r.ctrlC = s.ToGroup
-		case <-time.After(250 * time.Millisecond):
-		}
-	}
-	return signalExit(e.Signal, r.ctrlC)
-}
-
-func startError(path string, errno unix.Errno) error {
-	err := fmt.Errorf("%s: %w", maskPassword(path), errno)
-	switch _, statErr := os.Stat(path); {
-	case errno == unix.ENOEXEC:
-		err = fmt.Errorf("%w: it is neither a script nor a program for this machine", err)
-	case errno == unix.ENOENT && statErr == nil:
-		err = fmt.Errorf("%s: its interpreter was not found: check the #! line, and that it has no DOS line ending", maskPassword(path))
-	}
-	return withStatus(statusNotExecutable, err)
-}
-
-// leaseEnd returns the earliest end of the leases.
-func (r *runner) leaseEnd(locks *redislock.Locks) (end time.Time) {
-	for i, name := range r.names {
-		if until := locks.Lock(name).Until(); i == 0 || until.Before(end) {
-			end = until
-		}
-	}
-	return end
-}
-
-func (r *runner) environment(locks *redislock.Locks) []string {
-	var fences, tokens []string
-	for _, name := range r.names {
-		lock := locks.Lock(name)
-		fences = append(fences, fmt.Sprint(lock.Fence()))
-		tokens = append(tokens, lock.Token())
-	}
-	r.command.Env = append(os.Environ(),
-		"LOCK_NAME="+strings.Join(r.names, "\n"),
-		"LOCK_FENCE="+strings.Join(fences, "\n"),
-		"LOCK_TOKEN="+strings.Join(tokens, "\n"),
-		heldVariable+"="+r.heldVariableValue(locks),
-	)
-	return r.command.Environ() // drops the values of an outer run
 }
 
 func (r *runner) acquireError(err error) error {
@@ -342,21 +277,4 @@ func (r *runner) describeBlocker() string {
 		}
 	}
 	return behindOthers
-}
-
-// observe passes renewals on to supervise and warns once for each outage.
-func (r *runner) observe(_ context.Context, e redislock.Event) {
-	switch e.Kind {
-	case redislock.EventRenewalFailed:
-		if r.renewalFailing.CompareAndSwap(false, true) {
-			r.notices.addf("the lock %q cannot be renewed, and is lost in %s unless a renewal succeeds: %v",
-				e.Name, formatDuration(e.Left), e.Err)
-		}
-	case redislock.EventRenewed:
-		r.renewalFailing.Store(false)
-		select {
-		case r.renewed <- struct{}{}:
-		default:
-		}
-	}
 }

@@ -22,7 +22,7 @@ func urlsOf(userinfo string, servers []*redisserver.Server) string {
 	return strings.Join(urls, " ")
 }
 
-// requireWorks checks that run, ls and show work on a deployment.
+// requireWorks checks that run, ls, show and last work on a deployment.
 func requireWorks(t *testing.T, url string, flags ...string) {
 	t.Helper()
 	with := func(args ...string) *process { return invoke(t, url, append(flags, args...)...) }
@@ -31,6 +31,8 @@ func requireWorks(t *testing.T, url string, flags ...string) {
 	require.Zero(t, p.wait(), p.stderr.String())
 	require.Regexp(t, `^NAME .*\norder:1 .*\norder:2 .*\n$`, p.stdout.String())
 	require.Equal(t, 1, with("show", "order:1").wait(), "the lock was released")
+	require.Zero(t, with("run", oneTick, "job", "--", "true").wait())
+	require.Equal(t, epoch, with("last", "job").stdout.String())
 }
 
 func TestUnixSocket(t *testing.T) {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"sync"
 	"time"
 )
@@ -79,32 +77,5 @@ func (r *runner) tryCredentials(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
-}
-
-// outageRecord is the message that the library logs once for each outage that
-// a waiter sits out.
-const outageRecord = "redislock: waiting for a lock while Redis does not serve"
-
-// An outageHandler is a slog.Handler that turns outageRecord into a notice.
-type outageHandler struct{ r *runner }
-
-func (h outageHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
-func (h outageHandler) WithAttrs([]slog.Attr) slog.Handler           { return h }
-func (h outageHandler) WithGroup(string) slog.Handler                { return h }
-
-func (h outageHandler) Handle(_ context.Context, record slog.Record) error {
-	if record.Message != outageRecord {
-		return nil
-	}
-	attrs := make(map[string]string)
-	for a := range record.Attrs {
-		if err, ok := a.Value.Any().(error); ok && isRejection(err) {
-			return nil // awaitRejection reports it
-		}
-		attrs[a.Key] = a.Value.String()
-	}
-	h.r.notices.addf("still waiting for %q, although Redis does not serve: %s",
-		strings.TrimPrefix(attrs["key"], h.r.servers.prefix), attrs["error"])
 	return nil
 }

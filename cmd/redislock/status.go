@@ -13,6 +13,7 @@ const (
 	statusOK            = 0
 	statusFree          = 1   // the name is not held
 	statusFindings      = 1   // check found risks
+	statusOverdue       = 1   // last found no recent tick
 	statusUsage         = 64  // EX_USAGE
 	statusNoRedis       = 69  // EX_UNAVAILABLE
 	statusLost          = 74  // EX_IOERR

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+)
+
+// The messages of the library that run passes on.
+const (
+	outageRecord     = "redislock: waiting for a lock while Redis does not serve"
+	futureTickRecord = "redislock: a job is skipped until a tick in the future; delete its record to reset it"
+	earlyTickRecord  = "redislock: a job runs before its tick is due on the server's clock; check the clocks"
+)
+
+// A noticeHandler is a slog.Handler that turns those messages into notices.
+type noticeHandler struct{ r *runner }
+
+func (h noticeHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (h noticeHandler) WithAttrs([]slog.Attr) slog.Handler           { return h }
+func (h noticeHandler) WithGroup(string) slog.Handler                { return h }
+
+func (h noticeHandler) Handle(_ context.Context, record slog.Record) error {
+	attrs := make(map[string]slog.Value)
+	for a := range record.Attrs {
+		if err, ok := a.Value.Any().(error); ok && isRejection(err) {
+			return nil // awaitRejection reports it
+		}
+		attrs[a.Key] = a.Value
+	}
+	name := strings.TrimPrefix(attrs["key"].String(), h.r.servers.prefix)
+	switch record.Message {
+	case outageRecord:
+		h.r.notices.addf("still waiting for %q, although Redis does not serve: %s", name, attrs["error"])
+	case futureTickRecord:
+		h.r.notices.addf("%q is skipped until %s, since a tick in the future is recorded; to reset it, delete the key %q",
+			name, formatTick(attrs["until"].Time()), attrs["record"])
+	case earlyTickRecord:
+		h.r.notices.addf("%q runs %s early by the clock of Redis; check the clocks", name, formatDuration(attrs["ahead"].Duration()))
+	}
+	return nil
+}
