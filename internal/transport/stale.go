@@ -37,17 +37,24 @@ type closedError struct {
 func (e *closedError) Unwrap() error { return e.error }
 
 // closedIn records in err how many idle connections client has, if err is a
-// hang-up. It returns any other error unchanged.
+// hang-up of one that may be old. It returns any other error unchanged.
 func closedIn(client any, err error) error {
-	if !isHangUp(err) || !MaybeExecuted(err) { // only a new connection fails before the write
+	if !isHangUp(err) || IsRejected(err) {
 		return err
 	}
-	idle := 1 // without statistics, one extra attempt makes four, as in go-redis
+	idle, written := 0, MaybeExecuted(err)
 	if c, ok := client.(interface{ PoolStats() *redis.PoolStats }); ok {
 		stats := c.PoolStats()
 		if idle = int(stats.IdleConns); stats.PipelineStats != nil {
 			idle += int(stats.PipelineStats.IdleConns)
 		}
+	} else if written {
+		idle = 1 // one extra attempt makes four, as in go-redis
+	}
+	// A connection that fails in its handshake is new, unless MinIdleConns has
+	// dialed it in advance.
+	if !written && idle == 0 {
+		return err
 	}
 	return &closedError{err, idle}
 }

@@ -49,9 +49,10 @@ func (c gatewayConn) Read(b []byte) (int, error) {
 	return 0, io.EOF
 }
 
-func (g *gateway) connect(r *fakeRedis) *redis.Client {
+func (g *gateway) connect(r *fakeRedis, minIdle int) *redis.Client {
 	r.SetRTT(time.Millisecond)
 	return r.Connect(func(o *redis.Options) {
+		o.MinIdleConns, o.PoolFIFO = minIdle, minIdle > 0
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := r.Net.Dial(ctx, network, addr)
 			return gatewayConn{conn, g, g.epoch.Load()}, err
@@ -70,7 +71,7 @@ func withDeadPools(t *testing.T, test func(t *testing.T, nodes []*fakeRedis, lk 
 				g := gateway{writeErr: writeErr}
 				var clients []redislock.Client
 				for _, r := range nodes {
-					clients = append(clients, g.connect(r))
+					clients = append(clients, g.connect(r, 0))
 				}
 				forget := func() {
 					time.Sleep(time.Second)
@@ -164,6 +165,26 @@ func TestClosedPooledConnectionsDelayNoTick(t *testing.T) {
 		require.True(t, ran)
 		require.NoError(t, err)
 		require.Less(t, time.Since(finished), 200*time.Millisecond)
+	})
+}
+
+// Such connections have had no handshake, so they fail before a request is written.
+func TestClosedSpareConnectionsAreNoOutage(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		var g gateway
+		w := &eventRecorder{}
+		lk := r.lockerOn(g.connect(r, 40), w.option())
+		time.Sleep(time.Second)
+		g.epoch.Add(1)
+		require.NoError(t, lk.WithLock(t.Context(), "a", 10*time.Second, func(context.Context, *redislock.Lock) error {
+			for range 2 {
+				time.Sleep(11 * time.Second)
+				g.epoch.Add(1)
+			}
+			return nil
+		}))
+		require.NotContains(t, w.kinds(), redislock.EventRenewalFailed)
+		time.Sleep(time.Minute)
 	})
 }
 
