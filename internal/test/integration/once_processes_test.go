@@ -71,7 +71,7 @@ func init() {
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	lk := redislock.New(redis.NewClient(&redis.Options{Addr: c.Addr}))
+	lk := redislock.New(redis.NewClient(&redis.Options{Addr: c.Addr, TLSConfig: redisserver.ConfigFromEnv()}))
 	c.record(hostEvent{Kind: "ready", PID: os.Getpid()})
 	if !c.Campaign {
 		c.runTicks(ctx, lk)

@@ -52,6 +52,9 @@ func TestServerOnceAndElection(t *testing.T) {
 		}
 		hosts.Wait()
 		require.EqualValues(t, ticks, runs.Load())
+		last, err := locker().LastTick(t.Context(), "job")
+		require.NoError(t, err)
+		require.EqualValues(t, ticks-1, last.Unix())
 	})
 }
 

@@ -41,7 +41,7 @@ func childMain(args []string) {
 	ttl, _ := time.ParseDuration(args[2])
 	locks := make(chan *redislock.Lock, n)
 	for range n {
-		client := redis.NewClient(&redis.Options{Addr: args[0]})
+		client := redis.NewClient(&redis.Options{Addr: args[0], TLSConfig: redisserver.ConfigFromEnv()})
 		client.AddHook(&queuedHook{})
 		lk := redislock.New(client, redislock.WithPollInterval(time.Hour))
 		go func() {

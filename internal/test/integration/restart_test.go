@@ -55,7 +55,7 @@ func runService(addr, path string) error {
 		return err
 	}
 	defer journal.Close()
-	client := redis.NewClient(&redis.Options{Addr: addr})
+	client := redis.NewClient(&redis.Options{Addr: addr, TLSConfig: redisserver.ConfigFromEnv()})
 	defer client.Close()
 	lk := redislock.New(client)
 

@@ -108,8 +108,8 @@ func TestServerAcquireLeavesDemotedPrimary(t *testing.T) {
 	servers := redisserver.StartMany(t, 2)
 	var primary atomic.Int32
 	client := servers[0].Client(t, func(o *redis.Options) {
-		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, servers[primary.Load()].Addr())
+		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return servers[primary.Load()].Dial(ctx)
 		}
 	})
 	conns := make([]*redis.Conn, 8)

@@ -120,7 +120,7 @@ func (c *Cluster) Nodes() []*Server { return slices.Clone(c.nodes) }
 // It is closed when t ends.
 func (c *Cluster) Client(t testing.TB, opts ...func(*redis.ClusterOptions)) *redis.ClusterClient {
 	t.Helper()
-	o := &redis.ClusterOptions{Password: c.nodes[0].password}
+	o := &redis.ClusterOptions{Password: c.nodes[0].password, TLSConfig: configIf(c.nodes[0].tls)}
 	for _, s := range c.nodes {
 		o.Addrs = append(o.Addrs, s.Addr())
 	}
@@ -129,6 +129,9 @@ func (c *Cluster) Client(t testing.TB, opts ...func(*redis.ClusterOptions)) *red
 	}
 	client := redis.NewClusterClient(o)
 	t.Cleanup(func() { _ = client.Close() })
+	if AllTLS() {
+		_ = client.ForEachShard(t.Context(), FillPool)
+	}
 	return client
 }
 

@@ -2,7 +2,9 @@ package redisserver
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -12,20 +14,33 @@ import (
 // and a writer goroutine for each.
 type link struct {
 	relay    *Relay
-	client   *net.TCPConn
+	client   socket
 	requests *outbox
 	replies  *outbox
 	ctx      context.Context // ends with the link
 	cancel   context.CancelFunc
 
 	mu      sync.Mutex
-	server  *net.TCPConn // nil until dialed
+	server  socket // zero until dialed
 	tracker tracker
 	ended   int // readers that have reached EOF
 }
 
+// A socket is one connection of a link. Under EnvTLS, its data is encrypted.
+type socket struct {
+	io.ReadWriter
+	tcp *net.TCPConn
+}
+
+func newSocket(tcp *net.TCPConn, secure func(net.Conn, *tls.Config) *tls.Conn) socket {
+	if AllTLS() {
+		return socket{secure(tcp, TLSConfig()), tcp}
+	}
+	return socket{tcp, tcp}
+}
+
 func newLink(r *Relay, client *net.TCPConn) *link {
-	l := &link{relay: r, client: client, requests: newOutbox(), replies: newOutbox()}
+	l := &link{relay: r, client: newSocket(client, tls.Server), requests: newOutbox(), replies: newOutbox()}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
@@ -57,7 +72,7 @@ func (l *link) dial() bool {
 		_ = conn.Close()
 		return false
 	}
-	l.server = conn.(*net.TCPConn)
+	l.server = newSocket(conn.(*net.TCPConn), tls.Client)
 	return true
 }
 
@@ -83,9 +98,9 @@ func (l *link) shut(end func(*net.TCPConn)) {
 		c.refund() // before the client can try again
 	}
 	l.tracker.calls = nil
-	end(l.client)
-	if l.server != nil {
-		end(l.server)
+	end(l.client.tcp)
+	if l.server.tcp != nil {
+		end(l.server.tcp)
 	}
 	l.relay.forget(l)
 }
@@ -216,7 +231,7 @@ func (l *link) readerEnded(out *outbox) {
 
 func (l *link) writeRequest(p packet) (more bool) {
 	if p.last {
-		_ = l.server.CloseWrite()
+		_ = l.server.tcp.CloseWrite()
 		return false
 	}
 	_, err := l.server.Write(p.data)

@@ -15,7 +15,7 @@ import (
 //
 // It records every request until ForgetRequests is called. It does not support
 // replication, CLIENT REPLY or commands on a MONITOR connection, and it fails
-// the test on inline commands and TLS.
+// the test on inline commands. Under EnvTLS, it speaks TLS on both sides.
 //
 // Its methods are safe for concurrent use.
 type Relay struct {

@@ -86,7 +86,7 @@ func (s *Server) role() (name string, replicas []*Server, err error) {
 		if err != nil {
 			return "", nil, err
 		}
-		replicas = append(replicas, &Server{port: port, password: s.password})
+		replicas = append(replicas, &Server{port: port, password: s.password, tls: s.tls})
 	}
 	return name, replicas, nil
 }

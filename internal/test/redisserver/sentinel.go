@@ -2,6 +2,7 @@ package redisserver
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"slices"
@@ -62,7 +63,7 @@ func sentinelOf(primary *Server) Option {
 		directive("auth-pass %s %s", PrimaryName, primary.password)
 	}
 	return func(s *Server) {
-		s.file = file.String()
+		s.file, s.tls = file.String(), primary.tls
 		s.config = append(s.config, "--loglevel", "notice", "--sentinel")
 	}
 }
@@ -78,6 +79,9 @@ func (d *Sentinel) Sentinels() []*Server { return slices.Clone(d.sentinels) }
 func (d *Sentinel) Client(t testing.TB, opts ...func(*redis.FailoverOptions)) *redis.Client {
 	client := redis.NewFailoverClient(d.options(opts))
 	t.Cleanup(func() { _ = client.Close() })
+	if AllTLS() {
+		_ = FillPool(t.Context(), client)
+	}
 	return client
 }
 
@@ -90,6 +94,9 @@ func (d *Sentinel) ClusterClient(t testing.TB, opts ...func(*redis.FailoverOptio
 		conn, err := new(net.Dialer).DialContext(open, network, addr)
 		if err == nil {
 			conns.Store(conn, nil)
+			if o.TLSConfig != nil {
+				conn = tls.Client(conn, o.TLSConfig)
+			}
 		}
 		return conn, err
 	}
@@ -109,7 +116,7 @@ func (d *Sentinel) ClusterClient(t testing.TB, opts ...func(*redis.FailoverOptio
 }
 
 func (d *Sentinel) options(opts []func(*redis.FailoverOptions)) *redis.FailoverOptions {
-	o := &redis.FailoverOptions{MasterName: PrimaryName, Password: d.servers[0].password}
+	o := &redis.FailoverOptions{MasterName: PrimaryName, Password: d.servers[0].password, TLSConfig: configIf(d.servers[0].tls)}
 	for _, s := range d.sentinels {
 		o.SentinelAddrs = append(o.SentinelAddrs, s.Addr())
 	}

@@ -3,13 +3,13 @@ package redisserver
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -72,6 +72,7 @@ type Server struct {
 	dir      string
 	port     int
 	password string
+	tls      bool
 	base     []string // default arguments for this version
 	config   []string // arguments from options
 	file     string   // initial contents of the configuration file
@@ -108,7 +109,7 @@ func newServers(t testing.TB, n int, opts []Option) []*Server {
 	}
 	servers := make([]*Server, n)
 	for i := range servers {
-		s := &Server{t: t, bin: bin, dir: t.TempDir(), base: base}
+		s := &Server{t: t, bin: bin, dir: t.TempDir(), base: base, tls: AllTLS()}
 		for _, opt := range opts {
 			opt(s)
 		}
@@ -201,7 +202,7 @@ func (s *Server) Restart() {
 func (s *Server) Client(t testing.TB, opts ...func(*redis.Options)) *redis.Client {
 	t.Helper()
 	return newClient(t, s.Addr(), append([]func(*redis.Options){
-		func(o *redis.Options) { o.Password = s.password },
+		func(o *redis.Options) { o.Password, o.TLSConfig = s.password, configIf(s.tls) },
 	}, opts...)...)
 }
 
@@ -215,12 +216,15 @@ func NoRetry(o *redis.Options) {
 }
 
 func newClient(t testing.TB, addr string, opts ...func(*redis.Options)) *redis.Client {
-	o := &redis.Options{Addr: addr}
+	o := &redis.Options{Addr: addr, TLSConfig: ConfigFromEnv()}
 	for _, opt := range opts {
 		opt(o)
 	}
 	c := redis.NewClient(o)
 	t.Cleanup(func() { _ = c.Close() })
+	if AllTLS() {
+		_ = FillPool(t.Context(), c)
+	}
 	return c
 }
 
@@ -241,7 +245,7 @@ func (s *Server) Do(t testing.TB, args ...any) any {
 func (s *Server) try(timeout time.Duration, args ...any) (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	o := &redis.Options{Addr: s.Addr(), Password: s.password, Protocol: 2, ReadTimeout: timeout}
+	o := &redis.Options{Addr: s.Addr(), Password: s.password, Protocol: 2, ReadTimeout: timeout, TLSConfig: configIf(s.tls)}
 	NoRetry(o)
 	c := redis.NewClient(o)
 	defer c.Close()
@@ -284,8 +288,11 @@ func (s *Server) boot() error {
 	if err != nil {
 		return err
 	}
-	args := append([]string{configFile, "--port", strconv.Itoa(s.port), "--dir", s.dir}, s.base...)
-	p, err := spawn(s.bin, s.dir, log, append(args, s.config...)...)
+	listen, err := s.listenArgs()
+	if err != nil {
+		return err
+	}
+	p, err := spawn(s.bin, s.dir, log, slices.Concat([]string{configFile, "--dir", s.dir}, listen, s.base, s.config)...)
 	if err != nil {
 		return err
 	}
@@ -330,6 +337,9 @@ func (s *Server) isReady(pid int) bool {
 		return false
 	}
 	defer conn.Close()
+	if s.tls {
+		conn = tls.Client(conn, TLSConfig())
+	}
 	_ = conn.SetDeadline(time.Now().Add(probeTimeout))
 	r := newRESPReader(conn)
 	if s.password != "" {
