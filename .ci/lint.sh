@@ -5,7 +5,7 @@ step_format() {
 	local files
 	files=$(gofmt -s -l .)
 	[ -z "$files" ] || fail "run make fmt: $files"
-	shellcheck --external-sources --check-sourced .ci/run .ci/modules .ci/mutation
+	shellcheck --external-sources --check-sourced .ci/run .ci/modules .ci/mutation examples/failover/failover.sh
 }
 
 step_tidy() {

@@ -3,6 +3,7 @@
 package integration_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -22,7 +23,7 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// These tests run the script for a planned failover in docs/deployments.md.
+// These tests run the script for a planned failover in examples/failover.
 
 // patientSentinel is well above the documented minimum of
 // down-after-milliseconds, since a busy machine stretches the pause.
@@ -66,17 +67,18 @@ case $* in *"${SPY_AFTER:-no command}"*) kill "-$SPY_SIGNAL" "-$SPY_GROUP" ;; es
 
 func runFailoverScript(t *testing.T, shell string, args []string, fault scriptFault) scriptRun {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/deployments.md")
+	script, err := os.ReadFile("../../../examples/failover/failover.sh")
 	require.NoError(t, err)
-	script := regexp.MustCompile("(?s)### A planned failover.*?```sh\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, script, "the page has no script")
+	if redisserver.AllTLS() {
+		script = bytes.Replace(script, []byte(`redis-cli "$@"`), []byte(`redis-cli --tls --insecure "$@"`), 1)
+	}
 	for _, program := range []string{shell, "timeout"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("cannot run the script: %v", err)
 		}
 	}
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "failover.sh"), script[1], 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "failover.sh"), script, 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "commands"), nil, 0o600))
 
 	// The shell writes the spy. If this process did, a concurrent fork could
