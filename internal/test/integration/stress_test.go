@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -68,6 +69,38 @@ func (s *stress) run(d time.Duration, goroutines int, disturb func(ctx context.C
 	wg.Go(func() { disturb(ctx) })
 	wg.Wait()
 	s.t.Logf("%d sections", s.held)
+	s.checkContention(goroutines)
+}
+
+// checkContention checks that the Lockers, after all their faults, still pass a
+// name among many goroutines. One goroutine doing the same work is the yardstick,
+// so a slow machine does not matter, and a brief stall gets another try.
+func (s *stress) checkContention(goroutines int) {
+	const sections, collapse = 96, 10
+	work := func(goroutines int) time.Duration {
+		ctx, cancel := context.WithTimeout(s.t.Context(), soon)
+		defer cancel()
+		began := time.Now()
+		fakeredis.Concurrently(goroutines, func(i int) {
+			for done := 0; done < sections/goroutines && ctx.Err() == nil; {
+				_ = s.lockers[i%len(s.lockers)].WithLock(ctx, "crowd", renewedTTL, func(context.Context, *redislock.Lock) error {
+					done++
+					time.Sleep(time.Millisecond) // so that the others queue
+					return nil
+				})
+			}
+		})
+		assert.NoError(s.t, ctx.Err(), "%d goroutines did not finish", goroutines)
+		return time.Since(began)
+	}
+	for range 3 {
+		alone, crowded := work(1), work(goroutines)
+		s.t.Logf("%d sections took %v alone, and %v under contention", sections, alone, crowded)
+		if crowded < collapse*alone {
+			return
+		}
+	}
+	s.t.Error("throughput collapses under contention")
 }
 
 // sections returns the number of critical sections so far.
