@@ -56,6 +56,7 @@ var inFlags = strings.NewReplacer(
 	"into WithPrefix", "into -prefix",
 	"in redis.FailoverOptions, set ReadTimeout", "in the URL, set read_timeout",
 	" and keep DialTimeout above it", "",
+	"MaxRetries to -1, DialerRetries to 1, and a Dialer with a timeout of 1s", "max_retries to -1 and dialer_retries to 1",
 ).Replace
 
 var (

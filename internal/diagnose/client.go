@@ -23,22 +23,27 @@ const sentinelTimeout = time.Second
 // checkTimeouts reports a client under Sentinel that would be slow to follow a
 // failover.
 //
-// A machine freezes that runs both the primary and the sentinel which the client
-// uses. go-redis spends about five read timeouts on that sentinel before it asks
-// the others. A plain failover client asks as part of a dial, and starts over
-// with the same sentinel if the dial times out during the first read.
+// A machine stops that runs both the primary and the sentinel which the client
+// uses. go-redis tries that sentinel twice, each time with all retries of the
+// command and of its dial, before it asks the others. A plain failover client
+// asks as part of a dial, and starts over with the same sentinel if that dial
+// times out. Only a Dialer can limit the inner dials, and Check cannot see it.
 func (c *check) checkTimeouts() {
 	var slow bool
 	if o := c.d.clusterOptions(); o != nil {
-		// NewFailoverClusterClient makes up the slots of a standalone server.
-		slow = o.ClusterSlots != nil && c.info.standalone() && exceeds(o.ReadTimeout, sentinelTimeout)
+		// NewFailoverClusterClient makes up the slots of a standalone server, and
+		// passes MaxRetries on as MaxRedirects.
+		slow = o.ClusterSlots != nil && c.info.standalone() &&
+			(exceeds(o.ReadTimeout, sentinelTimeout) || o.MaxRedirects > 0 || o.DialerRetries != 1)
 	} else if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.Addr == failoverAddr {
 		o := d.Options
-		slow = exceeds(o.ReadTimeout, sentinelTimeout) || !exceeds(o.DialTimeout, o.ReadTimeout)
+		slow = exceeds(o.ReadTimeout, sentinelTimeout) || o.MaxRetries > 0 || o.DialerRetries != 1 ||
+			!exceeds(o.DialTimeout, o.ReadTimeout)
 	}
 	if slow {
 		c.report(codeTimeout, "if the primary freezes together with a sentinel, the client can miss the failover for a minute or more; "+
-			"in redis.FailoverOptions, set ReadTimeout to %v or less and keep DialTimeout above it", sentinelTimeout)
+			"in redis.FailoverOptions, set ReadTimeout to %v or less and keep DialTimeout above it; "+
+			"also set MaxRetries to -1, DialerRetries to 1, and a Dialer with a timeout of 1s", sentinelTimeout)
 	}
 }
 
@@ -90,7 +95,7 @@ func (c *check) checkSlots(ctx context.Context) error {
 			if err := cmd.Err(); err != nil && (!isRefusal(err) || transport.HasState(err, "MOVED")) {
 				failed++
 				if first == nil {
-					first = err
+					first = transport.ClosedIn(c.Client, err)
 				}
 			}
 		}

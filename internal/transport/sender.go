@@ -137,11 +137,11 @@ func (s *sender) explain(err error) error {
 	case err == nil:
 		return nil
 	case s.cluster == nil:
-		return closedIn(s.client, err)
+		return ClosedIn(s.client, err)
 	case isRedirect(err):
 		return redirected(err)
 	}
-	return closedIn(s.cluster.topology, err) // after a redirect, any node may be the one
+	return ClosedIn(s.cluster.topology, err) // after a redirect, any node may be the one
 }
 
 func (s *sender) commands(batch []*Call, withSource bool) []NoRetryCmd {

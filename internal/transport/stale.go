@@ -36,9 +36,9 @@ type closedError struct {
 
 func (e *closedError) Unwrap() error { return e.error }
 
-// closedIn records in err how many idle connections client has, if err is a
+// ClosedIn records in err how many idle connections client has, if err is a
 // hang-up of one that may be old. It returns any other error unchanged.
-func closedIn(client any, err error) error {
+func ClosedIn(client any, err error) error {
 	if !isHangUp(err) || IsRejected(err) {
 		return err
 	}
@@ -62,7 +62,7 @@ func closedIn(client any, err error) error {
 // MaybeStale reports whether err may come from a connection that was already dead.
 func MaybeStale(err error) bool { return own.As(err, new(*closedError)) }
 
-// idleAfter returns the greatest count that closedIn has recorded in err, or 0.
+// idleAfter returns the greatest count that ClosedIn has recorded in err, or 0.
 func idleAfter(err error) (idle int) {
 	var multi multiError
 	var closed *closedError
@@ -116,7 +116,7 @@ func Command[C redis.Cmder](ctx context.Context, on Processor, newCmd func() C) 
 	var pool StalePool
 	for {
 		cmd := newCmd()
-		if err := on.Process(ctx, cmd); !pool.repeats(closedIn(on, err)) {
+		if err := on.Process(ctx, cmd); !pool.repeats(ClosedIn(on, err)) {
 			return cmd, err
 		}
 	}

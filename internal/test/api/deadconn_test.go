@@ -52,7 +52,10 @@ func (c gatewayConn) Read(b []byte) (int, error) {
 func (g *gateway) connect(r *fakeRedis, minIdle int) *redis.Client {
 	r.SetRTT(time.Millisecond)
 	return r.Connect(func(o *redis.Options) {
-		o.MinIdleConns, o.PoolFIFO = minIdle, minIdle > 0
+		if minIdle > 0 {
+			// With retries, go-redis itself pauses after each failed handshake.
+			o.MinIdleConns, o.PoolFIFO, o.MaxRetries = minIdle, true, -1
+		}
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := r.Net.Dial(ctx, network, addr)
 			return gatewayConn{conn, g, g.epoch.Load()}, err
@@ -183,7 +186,7 @@ func TestClosedSpareConnectionsAreNoOutage(t *testing.T) {
 			}
 			return nil
 		}))
-		require.NotContains(t, w.kinds(), redislock.EventRenewalFailed)
+		require.NotContains(t, w.kinds(), redislock.EventRenewalFailed, "%v", w.events)
 		time.Sleep(time.Minute)
 	})
 }

@@ -86,13 +86,16 @@ func (d *sentinelRig) loseUnreplicated(t *testing.T) {
 	requirePush(t, name, a, b)
 }
 
-// With the default ReadTimeout, the client keeps asking the frozen sentinel.
+// With other options, the client keeps asking the frozen sentinel. Over TLS, a dial
+// to it gets no answer, as if its machine were off.
 func TestServerSentinelFreezesWithThePrimary(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
-	d := newSentinelRig(t)
-	lk := redislock.New(d.Client(t, func(o *redis.FailoverOptions) { o.ReadTimeout = time.Second }))
-	holder := hold(t, lk, "a", time.Hour)
+	d := redisserver.StartSentinel(t, 2, redisserver.WithTLS())
+	client := sentinelClient(addrsOf(d.Sentinels()), redisserver.TLSConfig())
+	defer client.Close()
+	lk := redislock.New(client)
+	holder := holdEventually(t, lk, "a")
 	var inUse *redisserver.Server
 	require.True(t, eventually(func() bool {
 		for _, s := range d.Sentinels() {
@@ -109,7 +112,9 @@ func TestServerSentinelFreezesWithThePrimary(t *testing.T) {
 	inUse.Pause()
 	defer inUse.Resume()
 	d.WaitForPrimary(t, old, 2*soon)
+	promoted := time.Now()
 	releaseEach(t, holdEventually(t, lk, "b"), holder)
+	t.Log("locks worked again after", time.Since(promoted))
 }
 
 const unknownMaster = "compare MasterName with SENTINEL MASTERS"

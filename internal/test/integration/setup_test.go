@@ -258,7 +258,7 @@ func TestServerCheckNamesTheRightClient(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, findings)
 
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{redisserver.Start(t).Addr()}})
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{redisserver.Start(t).Addr()}, TLSConfig: redisserver.ConfigFromEnv()})
 	defer client.Close()
 	_, err = runCheck(t, redislock.New(client))
 	assert.ErrorContains(t, err, "use redis.NewClient")
@@ -300,9 +300,14 @@ func TestServerCheckReportsSlowSentinelClient(t *testing.T) {
 			assert.Equal(t, want, codesOf(findings), "%v", findings)
 		}
 	}
-	soleFinding(t, redislock.New(s.sentinel.Client(t, func(o *redis.FailoverOptions) {
-		o.ReadTimeout, o.DialTimeout = time.Second, time.Second
-	})), "timeout")
+	for _, spoil := range []func(*redis.FailoverOptions){
+		func(o *redis.FailoverOptions) { o.DialTimeout = time.Second },
+		func(o *redis.FailoverOptions) { o.MaxRetries = 0 },
+		func(o *redis.FailoverOptions) { o.DialerRetries = 0 },
+	} {
+		sound := func(o *redis.FailoverOptions) { o.ReadTimeout, o.MaxRetries, o.DialerRetries = time.Second, -1, 1 }
+		soleFinding(t, redislock.New(s.sentinel.Client(t, sound, spoil)), "timeout")
+	}
 	type wrapper struct{ redis.UniversalClient }
 	assert.Contains(t, soleFinding(t, redislock.New(wrapper{s.sentinel.Client(t)}), "timeout").Message, "ReadTimeout")
 

@@ -27,7 +27,7 @@ type site struct {
 	quorum    bool
 	options   []redislock.Option
 
-	readTimeout  time.Duration // of clients under Sentinel; zero for the default
+	readTimeout  time.Duration // of clients under Sentinel; if set, they do not retry
 	replicaReads bool          // use a cluster client that may read from replicas
 }
 
@@ -105,6 +105,9 @@ func (s *site) lockerAs(t *testing.T, user string, opts ...redislock.Option) *re
 	opts = append(append([]redislock.Option{}, s.options...), opts...)
 	failover := func(o *redis.FailoverOptions) {
 		o.Username, o.Password, o.ReadTimeout, o.RouteRandomly = user, "secret", s.readTimeout, s.replicaReads
+		if s.readTimeout > 0 {
+			o.MaxRetries, o.DialerRetries = -1, 1
+		}
 	}
 	switch {
 	case s.cluster != nil:
