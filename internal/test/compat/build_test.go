@@ -23,10 +23,11 @@ const (
 	firstRelease  version = "6e5f13f" // format 1
 	secondRelease version = "2080a2c" // format 2: another ticket
 	thirdRelease  version = "45d36f9" // format 3: shared holders, turns and ticks
-	lastRelease   version = "e6c2439" // also marks the first ticket's score
+	fourthRelease version = "e6c2439" // also marks the first ticket's score
+	lastRelease   version = "418f6db"
 )
 
-var format3Releases = []version{thirdRelease, lastRelease}
+var format3Releases = []version{thirdRelease, fourthRelease, lastRelease}
 
 const repoRoot = "../../.."
 

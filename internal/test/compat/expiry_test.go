@@ -12,17 +12,18 @@ import (
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
-// The last release marks the first ticket when the holder renews. If the lease
+// The fourth release marks the first ticket when the holder renews. If the lease
 // then ends, it grants that waiter a short lease on trial, while the working tree
 // has all waiters register again. The order is not checked, since either passes
 // over a waiter that a busy machine delays.
 func TestFleetServesMarkedTicketAfterExpiry(t *testing.T) {
 	for _, c := range []struct{ finder, waiter version }{
-		{lastRelease, current}, {current, lastRelease}, {current, thirdRelease}, {current, secondRelease},
+		{fourthRelease, current}, {current, fourthRelease}, {current, thirdRelease}, {current, secondRelease},
+		{lastRelease, current}, {current, lastRelease},
 	} {
 		t.Run(fmt.Sprint(c.finder, " serves ", c.waiter), func(t *testing.T) {
 			server := redisserver.Start(t)
-			holder, finder := startWorker(t, lastRelease, server), startWorker(t, c.finder, server)
+			holder, finder := startWorker(t, fourthRelease, server), startWorker(t, c.finder, server)
 			fence := holder.acquire("")
 			waiters, granted := make(map[string]*worker), make(map[string]func() int64)
 			for _, name := range []string{"first", "second"} {

@@ -85,7 +85,7 @@ func TestFleetTakesTurns(t *testing.T) {
 		var places, satisfied atomic.Int64 // a writer takes all places
 		var callers []func()
 		deadline := time.Now().Add(4 * timeout)
-		for _, v := range []version{thirdRelease, lastRelease, current} {
+		for _, v := range append([]version{current}, format3Releases...) {
 			for method, weight := range map[string]int64{"Acquire": readers, "AcquireShared": 1} {
 				w := startWorker(t, v, servers...)
 				callers = append(callers, func() {
