@@ -29,16 +29,15 @@ step_pins() {
 	in_modules "$(published_modules | grep /)" check_pin
 }
 
-# check_pin warns if users of the module would get an outdated library. That is
-# not a failure, because no commit can both change the library and pin itself.
+# check_pin fails if users could not install the module, because it pins a commit
+# or tag that is not on this branch. A squash merge or a rebase does that.
 check_pin() {
-	local version
-	version=$(go list -m -f '{{.Version}}' "$LIBRARY")
-	cd "$root"
-	GOWORK=off go list -deps -f '{{if and .Module .Module.Main}}
-		{{range .GoFiles}}{{$.Dir}}/{{.}} {{end}}{{range .EmbedFiles}}{{$.Dir}}/{{.}} {{end}}{{end}}' . |
-		xargs git diff --quiet "${version##*-}" HEAD -- go.mod ||
-		warn "the library has changed since $module pinned it: run make pin"
+	local version revision
+	version=$(go mod edit -json | jq -r --arg path "$LIBRARY" '.Require[] | select(.Path == $path).Version')
+	revision=$version
+	[[ ! $version =~ [0-9]{14}-([0-9a-f]{12})$ ]] || revision=${BASH_REMATCH[1]}
+	git merge-base --is-ancestor "$revision" HEAD 2>/dev/null ||
+		fail "$module pins $revision, which is not in the history of HEAD: fetch all commits and tags, or run make pin on main and commit"
 }
 
 # step_apidiff keeps the release at a fixed path, where the build cache knows it.
