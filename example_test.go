@@ -33,9 +33,9 @@ func exampleRedis() (*redis.Client, exampleServer) {
 // holders noticing, as if the process had been paused.
 func (s exampleServer) expire(lease time.Duration) { s.FastForward(lease) }
 
-// Create one client and one Locker, and share them among all goroutines. Keep
-// the error of the work apart from that of the lock, so that finished work is
-// not repeated only because its release failed.
+// Create one client and one Locker, and share them among all goroutines. Tell
+// the outcomes apart, so that finished work is not repeated only because its
+// release failed.
 func Example() {
 	client, server := exampleRedis() // in your program: redis.NewClient
 	defer server.Close()
@@ -46,24 +46,18 @@ func Example() {
 		fmt.Println("charging", account)
 		return nil // the database should reject a fence below the highest it has seen
 	}
-	var started bool
-	var workErr error
-	lockErr := locker.WithLock(context.Background(), "account:7", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
-		started = true
-		workErr = charge(ctx, "account 7", lock.Fence()) // ctx is canceled if the lock is lost
-		return nil
+	err := locker.WithLock(context.Background(), "account:7", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
+		return charge(ctx, "account 7", lock.Fence()) // ctx is canceled if the lock is lost
 	})
 	switch {
-	case !started:
-		fmt.Println("not started:", lockErr)
-	case errors.Is(lockErr, redislock.ErrLost), errors.Is(lockErr, redislock.ErrNotHeld):
-		fmt.Println("may have run twice:", errors.Join(lockErr, workErr))
-	case workErr != nil:
-		fmt.Println("failed:", workErr)
-	case lockErr != nil:
-		fmt.Println("done, but not released:", lockErr)
-	default:
+	case err == nil, errors.Is(err, redislock.ErrNotReleased):
 		fmt.Println("done")
+	case errors.Is(err, redislock.ErrNotRun):
+		fmt.Println("not started:", err)
+	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
+		fmt.Println("may have run twice:", err)
+	default:
+		fmt.Println("failed:", err)
 	}
 	// Output:
 	// charging account 7

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -122,4 +123,24 @@ func fileImports(t *testing.T, file string) (imports []string) {
 		imports = append(imports, strings.Trim(spec.Path.Value, `"`))
 	}
 	return imports
+}
+
+// errors.Is and errors.As also find the cause of the caller's context; see package
+// own. The files that may use them look at the error of the caller's function.
+func TestLibraryDecidesOnItsOwnErrors(t *testing.T) {
+	call := regexp.MustCompile(`(?m)^[^/\n]*\berrors\.(Is|As)\w*[(\[]`)
+	root := os.DirFS("../..")
+	var users []string
+	for _, pattern := range []string{"*.go", "leader/*.go", "schedule/*.go", "internal/*/*.go", "otel/*.go", "prometheus/*.go"} {
+		files, err := fs.Glob(root, pattern)
+		require.NoError(t, err)
+		for _, file := range files {
+			text, err := fs.ReadFile(root, file)
+			require.NoError(t, err)
+			if isSource(file) && call.Match(text) {
+				users = append(users, file)
+			}
+		}
+	}
+	require.ElementsMatch(t, []string{"internal/own/own.go", "internal/standby/cancel.go", "withlock.go"}, users)
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -316,4 +318,17 @@ func TestBacklogDoesNotShutOtherProcessesOut(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRaisedLimitAppliesOnceOldWaitersHaveGone(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		holder := r.acquire("a", time.Minute, redislock.WithLimit(1))
+		old := waitFor(t.Context(), r.locker(), "a", time.Minute, redislock.WithLimit(1))
+		time.Sleep(time.Second)
+		raised := waitFor(t.Context(), r.locker(), "a", time.Minute, redislock.WithLimit(3))
+		time.Sleep(10 * time.Second)
+		require.Empty(t, raised)
+		require.NoError(t, holder.Release(t.Context()))
+		require.Less(t, fakeredis.Elapsed(func() { require.NoError(t, errors.Join((<-old).err, (<-raised).err)) }), time.Second)
+	})
 }

@@ -3,6 +3,7 @@ package docs
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,7 +13,23 @@ import (
 	"github.com/redislock/redislock/redislocktest"
 )
 
-// docs/usage.md quotes the body of sendInvoice.
+// docs/usage.md quotes the bodies of outcomeOf and sendInvoice.
+
+func outcomeOf(err error) string {
+	switch {
+	case err == nil:
+		return "done"
+	case errors.Is(err, redislock.ErrNotReleased):
+		return "done, but not released"
+	case errors.Is(err, redislock.ErrNotRun):
+		return "not started"
+	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
+		return "may have run twice"
+	default:
+		return "failed"
+	}
+}
+
 func sendInvoice(ctx context.Context, locker *redislock.Locker, send func(context.Context) error) (outcome string, err error) {
 	var started bool
 	var workErr error
@@ -41,6 +58,15 @@ type invoiceScene struct {
 	*redislocktest.Redis
 	t      *testing.T
 	cancel context.CancelFunc // of the caller's context
+}
+
+func setUpScene(t *testing.T, r *redislocktest.Redis, before func(invoiceScene)) (context.Context, invoiceScene) {
+	ctx, cancel := context.WithCancel(t.Context())
+	scene := invoiceScene{r, t, cancel}
+	if before != nil {
+		before(scene)
+	}
+	return ctx, scene
 }
 
 // deleteKey removes the lock without telling its holder.
@@ -122,12 +148,7 @@ func TestOutcomesOfWithLock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				scene := invoiceScene{r, t, cancel}
-				if c.before != nil {
-					c.before(scene)
-				}
+				ctx, scene := setUpScene(t, r, c.before)
 				outcome, err := sendInvoice(ctx, r.Locker(), func(ctx context.Context) error { return c.work(ctx, scene) })
 				require.Equal(t, c.outcome, outcome, "%v", err)
 				require.Equal(t, outcome == "done", err == nil, "%v", err)
@@ -139,6 +160,15 @@ func TestOutcomesOfWithLock(t *testing.T) {
 					}
 				}
 				require.ElementsMatch(t, c.is, matched, "%v", err)
+			})
+			if strings.HasPrefix(name, "nested") { // only the longer form tells those apart
+				return
+			}
+			inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+				ctx, scene := setUpScene(t, r, c.before)
+				err := r.Locker().WithLock(ctx, "invoice:7", 30*time.Second,
+					func(ctx context.Context, _ *redislock.Lock) error { return c.work(ctx, scene) })
+				require.Equal(t, c.outcome, outcomeOf(err), "%v", err)
 			})
 		})
 	}

@@ -21,13 +21,41 @@ import (
 
 // docs/scheduling.md quotes the functions below and those in examples/schedulers.
 
-func runCleanup(ctx context.Context, locker *redislock.Locker, host string, clean func(ctx context.Context, before time.Time) error) error {
+func runExport(ctx context.Context, locker *redislock.Locker, host string, export func(ctx context.Context, from, to time.Time) error) error {
 	daily := schedule.CatchUp(schedule.Every(24*time.Hour), 6*time.Hour)
 	job := func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
-		return clean(ctx, tick.Add(-7*24*time.Hour))
+		for attempt := 1; ; attempt++ {
+			from, err := locker.LastTick(ctx, "export") // the zero time at first
+			if err == nil {
+				err = export(ctx, from, tick)
+			}
+			if err == nil || attempt == 5 {
+				return err
+			}
+			select {
+			case <-time.After(time.Minute):
+			case <-ctx.Done():
+				return err
+			}
+		}
 	}
-	return schedule.Run(ctx, locker, "cleanup", daily, 30*time.Second, job,
+	return schedule.Run(ctx, locker, "export", daily, 30*time.Second, job,
 		redislock.WithMaxHold(time.Hour), redislock.WithMetadata(host))
+}
+
+func checkExport(ctx context.Context, locker *redislock.Locker) error {
+	last, err := locker.LastTick(ctx, "export")
+	if err == nil && time.Since(last) > 26*time.Hour {
+		return fmt.Errorf("no export since %v", last)
+	}
+	return err
+}
+
+func makeUpToday(ctx context.Context, locker *redislock.Locker, job Job) (ran bool, err error) {
+	tick := time.Now().Truncate(24 * time.Hour) // the last midnight UTC
+	return locker.Once(ctx, "export", tick, 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
+		return job(ctx, tick, lock)
+	})
 }
 
 type Job = func(ctx context.Context, tick time.Time, lock *redislock.Lock) error
@@ -43,48 +71,51 @@ func recovering(job Job) Job {
 	}
 }
 
-func sendDigest(ctx context.Context, locker *redislock.Locker, send func(context.Context) error) (ran bool, err error) {
-	tick := time.Now().Truncate(time.Hour)
-	return locker.Once(ctx, "digest", tick, 30*time.Second, func(ctx context.Context, _ *redislock.Lock) error {
-		return send(ctx)
-	})
-}
-
 func runIndexer(ctx context.Context, locker *redislock.Locker, host string, index func(ctx context.Context, term int64) error) error {
 	election := leader.New(locker, "indexer", 15*time.Second, redislock.WithMetadata(host))
 	return election.Run(ctx, index)
 }
 
+// The first day has a short fault, and the second fails for good.
 func TestRecipeScheduledJob(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		time.Sleep(5 * time.Hour)
-		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
-		defer cancel()
-		var cutoffs []string
-		require.Equal(t, context.DeadlineExceeded, runCleanup(ctx, r.Locker(), "host-1", func(_ context.Context, before time.Time) error {
-			cutoffs = append(cutoffs, before.UTC().Format(time.DateTime))
+		began, spans := time.Now(), make(chan string, 10)
+		require.Error(t, checkExport(t.Context(), r.Locker()), "it has never run")
+		go runExport(t.Context(), r.Locker(), "host-1", func(_ context.Context, from, to time.Time) error {
+			if time.Since(began) < time.Second || to.UTC().Day() == 2 {
+				return errors.New("the database is away")
+			}
+			spans <- from.Format(time.DateOnly) + " " + to.UTC().Format(time.DateOnly)
 			return nil
-		}))
-		require.Equal(t, []string{"1999-12-25 00:00:00", "1999-12-26 00:00:00"}, cutoffs)
+		})
+		require.Equal(t, "0001-01-01 2000-01-01", <-spans)
+		time.Sleep(20 * time.Hour)
+		require.NoError(t, checkExport(t.Context(), r.Locker()), "the second run may still be going on")
+		time.Sleep(2 * time.Hour)
+		require.ErrorContains(t, checkExport(t.Context(), r.Locker()), "no export since 2000-01-01")
+		require.Equal(t, "2000-01-01 2000-01-03", <-spans)
+		time.Sleep(time.Minute)
+		require.NoError(t, checkExport(t.Context(), r.Locker()))
 	})
 }
 
 func TestRecipeHungJobIsTakenOver(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		began, canceled := time.Now(), make(chan error, 1)
-		go runCleanup(t.Context(), r.Locker(), "host-1", func(ctx context.Context, _ time.Time) error {
+		go runExport(t.Context(), r.Locker(), "host-1", func(ctx context.Context, _, _ time.Time) error {
 			<-ctx.Done()
 			canceled <- context.Cause(ctx)
 			return ctx.Err()
 		})
 		time.Sleep(time.Minute)
-		info, err := r.Locker().Inspect(t.Context(), "cleanup")
+		info, err := r.Locker().Inspect(t.Context(), "export")
 		require.NoError(t, err)
 		require.Equal(t, "host-1", info.Metadata)
 
 		ctx, stop := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer stop()
-		require.Equal(t, context.Canceled, runCleanup(ctx, redislock.New(r.Client()), "host-2", func(context.Context, time.Time) error {
+		require.Equal(t, context.Canceled, runExport(ctx, redislock.New(r.Client()), "host-2", func(context.Context, time.Time, time.Time) error {
 			require.WithinRange(t, time.Now(), began.Add(time.Hour), began.Add(time.Hour+31*time.Second))
 			stop()
 			return nil
@@ -110,10 +141,17 @@ func TestRecipeRecoveringJob(t *testing.T) {
 func TestRecipeOncePerTick(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		for i := range 7 {
-			ran, err := sendDigest(t.Context(), r.Locker(), func(context.Context) error { return nil })
+			ran, err := makeUpToday(t.Context(), r.Locker(), func(context.Context, time.Time, *redislock.Lock) error { return nil })
 			require.NoError(t, err)
 			require.Equal(t, i%3 == 0, ran)
-			time.Sleep(20 * time.Minute)
+
+			deployed, stop := context.WithTimeout(t.Context(), time.Hour)
+			_ = runExport(deployed, r.Locker(), "host-1", func(context.Context, time.Time, time.Time) error {
+				t.Error("the deploy has repeated the tick")
+				return nil
+			})
+			stop()
+			time.Sleep(7 * time.Hour)
 		}
 	})
 }
