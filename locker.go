@@ -295,6 +295,10 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 // slowest server has replied. Give ctx a timeout: cleanup on an unreachable
 // server can be retried for minutes, or for the lock's TTL if that is longer.
 //
+// Drain also returns nil if the work had to be abandoned, as on a closed client.
+// A request that got no reply may still reach Redis after the process has
+// exited. A lock that it takes expires with its TTL.
+//
 // On a quorum, Drain succeeds once that work is done on a majority of the
 // servers. It then waits up to a second for the others.
 func (lk *Locker) Drain(ctx context.Context) error {

@@ -24,7 +24,9 @@ import (
 // Each operation on the set, including renewal, keeps a limited number of
 // requests in flight, so a large set does not starve other locks. Its
 // bookkeeping takes a few microseconds per name, which adds to any documented
-// time limit.
+// time limit. During an outage, Extend and Release fail without waiting for
+// every name to time out. The text of an error lists at most 100 names, but
+// errors.Is sees the errors of all.
 //
 // The methods are safe for concurrent use. On a nil or zero Locks they return
 // errors and do not panic.

@@ -9,8 +9,9 @@
 -- the prefix from the end of the key, because a client hook may prepend its own
 -- prefix to keys but not to channels.
 --
--- Format 1 is that of release 6e5f13f, and format 2 that of 2080a2c, whose
--- scripts read a shared ticket as exclusive. Releases 45d36f9 and e6c2439 may set
+-- The scripts of format 2 read a shared ticket as exclusive.
+--
+-- Older scripts of format 3 may set
 -- the first ticket's score to -2, or lower it by 0.5. It stays first, so these
 -- scripts ignore that.
 
