@@ -9,11 +9,9 @@
 -- the prefix from the end of the key, because a client hook may prepend its own
 -- prefix to keys but not to channels.
 --
--- The scripts of format 2 read a shared ticket as exclusive.
---
--- Older scripts of format 3 may set
--- the first ticket's score to -2, or lower it by 0.5. It stays first, so these
--- scripts ignore that.
+-- The scripts of format 2 read a shared ticket as exclusive. Older scripts of
+-- format 3 may set the first ticket's score to -2, or lower it by 0.5. It stays
+-- first, so these scripts ignore that.
 
 -- include: errors
 
