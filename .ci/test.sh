@@ -68,6 +68,12 @@ step_integration() {
 	REDISLOCK_LONG_TESTS=1 go test ./internal/test/integration
 }
 
+# step_tls selects the tests in which connections die. To run all of them over
+# TLS, use: REDISLOCK_TLS=1 bash .ci/run integration
+step_tls() {
+	REDISLOCK_TLS=1 go test -run='Survive|Restart|Demoted|ClosedSubscription' ./internal/test/integration
+}
+
 step_servers() {
 	use_newest_go_redis
 	for_each "$SERVERS" integration_on

@@ -177,7 +177,7 @@ func TestServerVanishedLockNamesEvictionPolicyOnce(t *testing.T) {
 			server, log := redisserver.Start(t, redisserver.WithConfig("maxmemory-policy", "volatile-lru")), &logRecorder{}
 			relay := redisserver.NewRelay(t, server.Addr())
 			lk := redislock.New(relay.Client(t), redislock.WithLogger(slog.New(log)))
-			silent := redislock.New(relay.Client(t))
+			silent := redislock.New(relay.Client(t), redislock.WithLogger(nil))
 			locks := []*redislock.Lock{hold(t, silent, "a", time.Minute), hold(t, lk, "b", time.Minute), hold(t, lk, "c", time.Minute)}
 			server.Do(t, "CONFIG", "SET", "maxmemory", "1")
 			for _, lock := range locks {

@@ -190,7 +190,7 @@ func TestServerFailoverScriptResumesWrites(t *testing.T) {
 		// Once the failover has begun, stopping would leave two primaries.
 		run := d.failOverAsDocumented(t, shell, scriptFault{"SENTINEL FAILOVER", syscall.SIGINT})
 		require.Zero(t, run.status, run.output)
-		require.ErrorContains(t, client.Set(t.Context(), "a", 1, 0).Err(), "READONLY")
+		require.ErrorContains(t, old.Client(t, redisserver.NoRetry).Set(t.Context(), "a", 1, 0).Err(), "READONLY")
 		require.Contains(t, run.output, "The primary is "+strings.Replace(d.Primary(t).Addr(), ":", " ", 1))
 	})
 }

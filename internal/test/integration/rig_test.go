@@ -14,6 +14,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/redisserver"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 const (
@@ -138,7 +139,9 @@ func holdEventually(t testing.TB, lk *redislock.Locker, name string) (lock *redi
 // value returns the value of the lock key, or "" if it does not exist.
 func (r *rig) value(t testing.TB, name string) string {
 	t.Helper()
-	value, err := r.direct.Get(context.Background(), keyOf(name)).Result()
+	ctx := context.Background() // over TLS, a fault leaves this client dead connections too
+	get, _ := transport.Command(ctx, r.direct, func() *redis.StringCmd { return redis.NewStringCmd(ctx, "get", keyOf(name)) })
+	value, err := get.Result()
 	if err != nil {
 		require.ErrorIs(t, err, redis.Nil)
 	}
