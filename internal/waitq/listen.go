@@ -16,6 +16,9 @@ const (
 	// inboxProbe is the idle time before a ping, and the timeout for the pong.
 	// The health check in go-redis also pings, but ignores a missing pong.
 	inboxProbe = 1500 * time.Millisecond
+	// inboxConnect is how long to wait for the connection of a subscription. It
+	// exceeds go-redis's default timeouts for a dial and a handshake together.
+	inboxConnect = 12 * time.Second
 	// inboxLinger is how long the subscription outlives the last waiter.
 	inboxLinger = 2 * time.Second
 	// inboxRefused is how long waiters poll before a refused subscription is
@@ -37,14 +40,13 @@ func (in *Inbox) listen() {
 	ctx := context.Background()
 	transport.Recover(func() {
 		for !in.idle() {
-			in.mu.Lock()
-			client := in.client
-			in.mu.Unlock()
-			ps := client.Subscribe(ctx, in.Channel)
-			err := in.receive(ctx, ps)
-			// Not deferred: if a hook panics during a reconnect, go-redis leaves
-			// a mutex locked that Close needs. The connection is closed by then.
-			_ = ps.Close() // fails only if already closed
+			ps, err := in.subscribe(ctx)
+			if err == nil {
+				err = in.receive(ctx, ps)
+				// Not deferred: if a hook panics during a reconnect, go-redis leaves
+				// a mutex locked that Close needs. The connection is closed by then.
+				_ = ps.Close() // fails only if already closed
+			}
 			if err == nil {
 				return
 			}
@@ -59,6 +61,36 @@ func (in *Inbox) listen() {
 		in.ended(e)
 		in.refused(e)
 	})
+}
+
+// subscribe opens a subscription, or gives up after inboxConnect.
+//
+// A primary freezes, and the inbox reconnects to it before the failover. By
+// default, a Sentinel client waits for that TLS handshake without any limit, and
+// ignores ctx. The inbox would never get to the new primary.
+func (in *Inbox) subscribe(ctx context.Context) (*redis.PubSub, error) {
+	in.mu.Lock()
+	client := in.client
+	in.mu.Unlock()
+	limit, cancel := context.WithTimeout(ctx, inboxConnect)
+	defer cancel()
+	opened, failed := make(chan *redis.PubSub), make(chan error, 1)
+	go transport.Recover(func() {
+		ps := client.Subscribe(ctx, in.Channel)
+		select {
+		case opened <- ps:
+		case <-limit.Done():
+			_ = ps.Close()
+		}
+	}, func(err *transport.PanicError) { failed <- err })
+	select {
+	case ps := <-opened:
+		return ps, nil
+	case err := <-failed:
+		return nil, err
+	case <-limit.Done():
+		return nil, errSilent
+	}
 }
 
 // idle reports whether the inbox has gone unused. The listener must then exit.

@@ -367,3 +367,30 @@ func (r *fakeRedis) subscribers() (n int) {
 	}
 	return n
 }
+
+// Over TLS, a Sentinel client's dial to a frozen primary has no limit by default.
+func TestSubscriptionOutlastsADialThatHangs(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.acquire("a", time.Hour)
+		var dials atomic.Int32
+		thawed := make(chan struct{})
+		lk := r.lockerOn(r.Connect(func(o *redis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if dials.Add(1) == 2 { // the first is for requests
+					<-thawed
+				}
+				return r.Net.Dial(context.WithoutCancel(ctx), network, addr)
+			}
+		}))
+		waitFor(t.Context(), lk, "a", time.Minute)
+		time.Sleep(30 * time.Second)
+		info, err := lk.Inspect(t.Context(), "a")
+		close(thawed)
+		require.NoError(t, err)
+		require.Equal(t, 1, info.Waiters)
+
+		time.Sleep(time.Second)
+		inbox := r.PubSubChannels("")[0]
+		require.Equal(t, 1, r.PubSubNumSub(inbox)[inbox], "the late subscription is closed")
+	})
+}
