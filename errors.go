@@ -54,8 +54,11 @@ var (
 	// ErrNotReleased means that the function of WithLock, TryWithLock or
 	// WithLocks succeeded and no loss was seen, but the release failed. From
 	// Once, it means that the tick is complete. Do not repeat the work. The
-	// Locker keeps trying to release the lock, which otherwise expires. As with
-	// ErrNotRun, the error of a nested call can match it too.
+	// Locker keeps trying to release the lock, which otherwise expires.
+	//
+	// Test for ErrNotRun first. In an errgroup, a call that never ran can wrap
+	// a sibling's ErrNotReleased as the cause of its context. The error of a
+	// nested call can match too.
 	ErrNotReleased = errors.New("lock was not released")
 
 	// ErrDeadlock means that a call would wait for its own caller: its context

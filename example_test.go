@@ -50,12 +50,12 @@ func Example() {
 		return charge(ctx, "account 7", lock.Fence()) // ctx is canceled if the lock is lost
 	})
 	switch {
-	case err == nil, errors.Is(err, redislock.ErrNotReleased):
-		fmt.Println("done")
 	case errors.Is(err, redislock.ErrNotRun):
 		fmt.Println("not started:", err)
 	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
 		fmt.Println("may have run twice:", err)
+	case err == nil, errors.Is(err, redislock.ErrNotReleased):
+		fmt.Println("done")
 	default:
 		fmt.Println("failed:", err)
 	}

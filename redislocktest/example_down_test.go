@@ -16,12 +16,12 @@ func pay(ctx context.Context, locker *redislock.Locker, order string, book func(
 	err := locker.WithLock(ctx, "payment:"+order, 10*time.Second,
 		func(ctx context.Context, _ *redislock.Lock) error { return book(ctx) }, redislock.WithWait(0))
 	switch {
-	case err == nil, errors.Is(err, redislock.ErrNotReleased):
-		return http.StatusOK
 	case errors.Is(err, redislock.ErrNotAcquired):
 		return http.StatusConflict // the customer has clicked twice
 	case errors.Is(err, redislock.ErrNotRun):
 		return http.StatusServiceUnavailable // nothing is booked without the lock
+	case err == nil, errors.Is(err, redislock.ErrNotReleased):
+		return http.StatusOK
 	}
 	return http.StatusInternalServerError
 }

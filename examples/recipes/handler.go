@@ -24,8 +24,6 @@ func payHandler(locker *redislock.Locker, pay func(ctx context.Context, order st
 		}, redislock.WithWait(2*time.Second))
 
 		switch {
-		case err == nil, errors.Is(err, redislock.ErrNotReleased):
-			w.WriteHeader(http.StatusOK)
 		case errors.Is(err, redislock.ErrNotAcquired):
 			http.Error(w, "the order is busy", http.StatusConflict)
 		case errors.Is(err, redislock.ErrInvalidName):
@@ -35,6 +33,8 @@ func payHandler(locker *redislock.Locker, pay func(ctx context.Context, order st
 				slog.Error("cannot lock the order", "error", err)
 			}
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
+		case err == nil, errors.Is(err, redislock.ErrNotReleased):
+			w.WriteHeader(http.StatusOK)
 		default: // the payment failed, or the lock was lost
 			slog.Error("payment not confirmed", "order", order, "error", err)
 			http.Error(w, "payment not confirmed", http.StatusInternalServerError)

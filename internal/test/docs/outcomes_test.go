@@ -19,12 +19,12 @@ func outcomeOf(err error) string {
 	switch {
 	case err == nil:
 		return "done"
-	case errors.Is(err, redislock.ErrNotReleased):
-		return "done, but not released"
 	case errors.Is(err, redislock.ErrNotRun):
 		return "not started"
 	case errors.Is(err, redislock.ErrLost), errors.Is(err, redislock.ErrNotHeld):
 		return "may have run twice"
+	case errors.Is(err, redislock.ErrNotReleased):
+		return "done, but not released"
 	default:
 		return "failed"
 	}
@@ -172,6 +172,15 @@ func TestOutcomesOfWithLock(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOutcomeAfterSiblingThatDidNotRelease(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(redislock.ErrNotReleased)
+		err := r.Locker().WithLock(ctx, "invoice:7", time.Minute, func(context.Context, *redislock.Lock) error { return nil })
+		require.Equal(t, "not started", outcomeOf(err))
+	})
 }
 
 func TestUnreleasedLockIsFreedWhenRedisReturns(t *testing.T) {
