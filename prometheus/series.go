@@ -197,5 +197,5 @@ func wraps(err any, target error) bool {
 	case interface{ Unwrap() []error }:
 		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return wraps(part, target) })
 	}
-	return err == target
+	return err == any(target)
 }

@@ -16,7 +16,7 @@ import (
 // ContextError returns ctx.Err(), together with the cause of ctx if it has one.
 func ContextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
-	if err == nil || cause == nil || any(cause) == err {
+	if err == nil || cause == nil || any(cause) == any(err) {
 		return err
 	}
 	return &contextError{err, cause}
@@ -47,7 +47,7 @@ func Is(err, target error) bool {
 			return false
 		}
 		e, ok := err.(interface{ Is(error) bool })
-		return err == target || ok && e.Is(target)
+		return err == any(target) || ok && e.Is(target)
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// EnvTLS, if it is not empty, makes every server, relay and client use TLS, and
+// EnvTLS names a variable that makes every server, relay and client use TLS, and
 // gives each client a full pool. go-redis cannot tell that an idle TLS connection
 // is dead, so faults then look different.
 const EnvTLS = "REDISLOCK_TLS"
