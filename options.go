@@ -87,10 +87,10 @@ func WithPrefix(prefix string) Option {
 	return func(o *options) { o.prefix = prefix }
 }
 
-// WithLogger sets the logger, or turns logging off if logger is nil. Each
-// incident, such as a lost lock or a release that finds nothing, logs one
-// warning; docs/operations.md lists the messages. Tokens are shortened to eight
-// characters.
+// WithLogger sets the logger. Each incident, such as a lost lock or a release
+// that finds nothing, logs one warning; docs/operations.md lists the messages.
+// Tokens are shortened to eight characters. A nil logger turns logging off,
+// unless another WithLogger sets one.
 //
 // Without this option, warnings and errors go to [slog.Default], and a healthy
 // program logs nothing. A lock that is not renewed may be meant to expire, so

@@ -79,9 +79,9 @@ metadata).`
 
 	aboutLast = `The tick is the last one that run -once or a Go program has completed, in
 RFC 3339 and UTC. The status is 1 if there is none, or if it is older than
--max-age. Allow for the time between two runs, plus the length of a run.
+-max-age. Allow for the time between two runs, plus the wait and the run.
 
-  redislock last -max-age 26h report`
+  redislock last -max-age 27h report`
 
 	aboutWatch = `The table is refreshed every second, or less often if listing is slow, so that
 watch uses about 3% of the time of Redis at most. Without a terminal it prints a
