@@ -23,7 +23,11 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-func init() { logging.Disable() } // go-redis would log every refused connection
+// The faults that tests cause on purpose would bury the report of a failure.
+func init() {
+	logging.Disable()
+	slog.SetLogLoggerLevel(slog.LevelError + 1)
+}
 
 // Run runs test against a new server in a synctest bubble, where durations are
 // exact.
