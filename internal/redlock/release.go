@@ -155,7 +155,7 @@ func (c *claim) testimonyOf(i int, attempts [][]*transport.Call) (t testimony) {
 		reply, err := protocol.ParseRelease(calls[i].Reply)
 		err = cmp.Or(calls[i].Err, err)
 		t.answered = t.answered || err == nil
-		t.mayHaveFreed = t.mayHaveFreed || reply.Found || transport.MaybeExecuted(err)
+		t.mayHaveFreed = t.mayHaveFreed || reply.Found || transport.MaybeExecuted(err) || calls[i].Repeated()
 		t.taken = t.taken || backend.TakenBefore(first.Sent, reply, fence, c.Keys.Shared)
 		t.found, t.takenSince = t.found || reply.Found, t.takenSince || backend.TakenSince(reply, fence)
 		t.revoked = t.revoked || reply.Revoked
@@ -181,6 +181,7 @@ func (op *operation) vacate(a backend.ReleaseAttempt, judge judge) *round {
 		args.Kept = op.minHoldOn(n)
 		request := args.Request(&op.quorum.cfg, op.limit, &op.Keys)
 		request.WriteHook, request.Unbatched = a.WriteHook, a.Unbatched
+		request.Repeatable = a.InDoubt // the caller already allows for a lost reply
 		return request
 	})
 }

@@ -79,21 +79,25 @@ func idleAfter(err error) (idle int) {
 // A StalePool tells dead connections from an outage, for one series of attempts.
 // The zero value is ready to use.
 type StalePool struct {
-	size     int // idle connections at the first hang-up
-	closed   int
+	allowed  int // repeats
+	closed   int // repeats so far
 	redialed bool
 }
 
 // Explains reports whether the attempt that failed with err should be repeated at
 // once, and not be counted, because more dead connections may follow. Other
-// callers may keep refilling the pool, so it allows only one repeat for each
-// connection that was idle at the first hang-up.
+// callers may keep refilling the pool, so it allows only one repeat for each idle
+// connection.
+//
+// A round of a quorum fails before all of its nodes have. The largest pool may
+// therefore show only when it is half used up, and a quorum gets twice the repeats.
 func (p *StalePool) Explains(err error) bool {
 	idle := idleAfter(err)
-	if p.closed == 0 {
-		p.size = idle
+	if own.As(err, new(multiError)) {
+		idle *= 2
 	}
-	if idle == 0 || p.closed == p.size {
+	p.allowed = max(p.allowed, idle)
+	if idle == 0 || p.closed == p.allowed {
 		return false
 	}
 	p.closed++

@@ -28,6 +28,8 @@ type gateway struct {
 	writeErr error // if nil, the write succeeds and the read finds EOF
 }
 
+var errKeepAlive = &net.OpError{Op: "write", Net: "tcp", Err: syscall.ETIMEDOUT}
+
 type gatewayConn struct {
 	net.Conn
 	gateway *gateway
@@ -67,8 +69,7 @@ func (g *gateway) connect(r *fakeRedis, minIdle int) *redis.Client {
 // dies. forget fills the pools and kills their connections. No renewal may fail,
 // and nothing may be logged.
 func withDeadPools(t *testing.T, test func(t *testing.T, nodes []*fakeRedis, lk *redislock.Locker, forget func())) {
-	keepAliveFailed := &net.OpError{Op: "write", Net: "tcp", Err: syscall.ETIMEDOUT}
-	for death, writeErr := range map[string]error{"closed": nil, "timed out": keepAliveFailed} {
+	for death, writeErr := range map[string]error{"closed": nil, "timed out": errKeepAlive} {
 		for _, idle := range []int{1, 10, 40} {
 			onEachBackend(t, fmt.Sprint(idle, " ", death), func(t *testing.T, nodes []*fakeRedis, _ func() *redislock.Locker) {
 				g := gateway{writeErr: writeErr}
@@ -104,26 +105,61 @@ func withDeadPools(t *testing.T, test func(t *testing.T, nodes []*fakeRedis, lk 
 	}
 }
 
+// callAfterEach makes each basic call of lk right after forget.
+func callAfterEach(t *testing.T, lk *redislock.Locker, forget func()) {
+	for _, wait := range []time.Duration{0, time.Second} {
+		forget()
+		lock, err := lk.Acquire(t.Context(), "a", time.Minute, redislock.WithWait(wait))
+		require.NoError(t, err)
+		forget()
+		require.NoError(t, lock.Extend(t.Context(), time.Minute))
+		forget()
+		_, err = lk.Inspect(t.Context(), "a")
+		require.NoError(t, err)
+		forget()
+		for _, err := range lk.List(t.Context(), "") {
+			require.NoError(t, err)
+		}
+		forget()
+		require.NoError(t, lock.Release(t.Context()))
+		time.Sleep(time.Minute)
+	}
+}
+
 func TestClosedPooledConnectionsAreNoOutage(t *testing.T) {
 	withDeadPools(t, func(t *testing.T, _ []*fakeRedis, lk *redislock.Locker, forget func()) {
-		for _, wait := range []time.Duration{0, time.Second} {
-			forget()
-			lock, err := lk.Acquire(t.Context(), "a", time.Minute, redislock.WithWait(wait))
-			require.NoError(t, err)
-			forget()
-			require.NoError(t, lock.Extend(t.Context(), time.Minute))
-			forget()
-			_, err = lk.Inspect(t.Context(), "a")
-			require.NoError(t, err)
-			forget()
-			for _, err := range lk.List(t.Context(), "") {
-				require.NoError(t, err)
-			}
-			forget()
-			require.NoError(t, lock.Release(t.Context()))
-			time.Sleep(time.Minute)
-		}
+		callAfterEach(t, lk, forget)
 	})
+}
+
+// Each node reaches a new connection in a different round.
+func TestClosedPoolsOfUnequalSizeAreNoOutage(t *testing.T) {
+	const down = 0
+	for _, idle := range [][]int{{2, 10, 30}, {1, 2, 3}, {down, 1, 2}, {down, 5, 30}, {down, 30, 15}, {down, down, 1, 4, 16}} {
+		t.Run(fmt.Sprint(idle), func(t *testing.T) {
+			inQuorum(t, len(idle), func(t *testing.T, q *fakeQuorum) {
+				g := gateway{writeErr: errKeepAlive}
+				var clients []redislock.Client
+				for i, r := range q.nodes {
+					r.Net.Refuse(idle[i] == down)
+					clients = append(clients, g.connect(r, 0))
+				}
+				lk, err := redislock.NewQuorum(clients)
+				require.NoError(t, err)
+				callAfterEach(t, lk, func() {
+					// The next call skips the nodes that this one finds down.
+					_, err := lk.Inspect(t.Context(), "other")
+					require.NoError(t, err)
+					time.Sleep(nodeTimeout)
+					for i, c := range clients {
+						fakeredis.Concurrently(idle[i], func(int) { c.(*redis.Client).Ping(t.Context()) })
+					}
+					g.epoch.Add(1)
+				})
+				time.Sleep(time.Hour) // until cleanup gives up on the nodes that are down
+			})
+		})
+	}
 }
 
 func TestClosedPooledConnectionsFailNoRenewal(t *testing.T) {
