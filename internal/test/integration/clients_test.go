@@ -216,8 +216,11 @@ func TestServerLockOutlastsSilentIdleConnections(t *testing.T) {
 			}
 		}
 		observer, awaitRenewal := renewals(t)
-		require.NoError(t, lockerOf(t, clients, observer).WithLock(t.Context(), "a", 15*time.Second, func(context.Context, *redislock.Lock) error {
-			fillPools(t, clients)
+		lk := lockerOf(t, clients, observer)
+		// This can take seconds. Under the lock, a renewal from before the silence
+		// could then pass for the awaited one.
+		fillPools(t, clients)
+		require.NoError(t, lk.WithLock(t.Context(), "a", 15*time.Second, func(context.Context, *redislock.Lock) error {
 			hook.epoch.Add(1)
 			awaitRenewal()
 			return nil
