@@ -78,8 +78,9 @@ minimum hold), revoked, shared, holders (their number) and held_by (their
 metadata).`
 
 	aboutLast = `The tick is the last one that run -once or a Go program has completed, in
-RFC 3339 and UTC. The status is 1 if there is none, or if it is older than
--max-age. Allow for the time between two runs, plus the wait and the run.
+RFC 3339 and UTC. The status is 1 if there is none, or if it is more than
+-max-age in the past or the future. Allow for the time between two runs, plus
+the wait and the run.
 
   redislock last -max-age 27h report`
 

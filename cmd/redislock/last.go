@@ -23,7 +23,11 @@ func lastTick(o *options, args arguments) error {
 	if _, err := fmt.Println(formatTick(tick)); err != nil {
 		return err
 	}
-	if age := time.Since(tick); o.maxAge.given && age > o.maxAge.value {
+	switch age := time.Since(tick); {
+	case !o.maxAge.given:
+	case age < -o.maxAge.value: // the job is skipped until then
+		return withStatus(statusOverdue, fmt.Errorf("the last tick of %q is in the future; check the clocks", name))
+	case age > o.maxAge.value:
 		return withStatus(statusOverdue, fmt.Errorf("the last tick of %q is %s old, more than %s", name, formatDuration(age), &o.maxAge))
 	}
 	return nil

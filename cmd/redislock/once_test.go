@@ -121,12 +121,15 @@ func TestOnceExplainsUnusualResults(t *testing.T) {
 
 func TestLastReportsTheAgeOfATick(t *testing.T) {
 	t.Parallel()
-	m, tick := startMock(t, nil), time.Now().Add(-2*time.Hour).Truncate(time.Second)
-	require.NoError(t, m.Set(recordOfA, fmt.Sprint(tick.UnixMilli())))
-	for maxAge, status := range map[string]int{"1d": 0, "1h": 1, "0": 1} {
-		p := invoke(t, m.Addr(), "last", "-max-age", maxAge, "a")
-		require.Equal(t, status, p.wait(), maxAge)
-		require.Equal(t, tick.UTC().Format(time.RFC3339)+"\n", p.stdout.String())
+	m := startMock(t, nil)
+	for _, ahead := range []time.Duration{-2 * time.Hour, 2 * time.Hour} {
+		tick := time.Now().Add(ahead).Truncate(time.Second)
+		require.NoError(t, m.Set(recordOfA, fmt.Sprint(tick.UnixMilli())))
+		for maxAge, status := range map[string]int{"1d": 0, "1h": 1, "0": 1} {
+			p := invoke(t, m.Addr(), "last", "-max-age", maxAge, "a")
+			require.Equal(t, status, p.wait(), maxAge)
+			require.Equal(t, tick.UTC().Format(time.RFC3339)+"\n", p.stdout.String())
+		}
 	}
 	require.Equal(t, 69, invoke(t, deadAddress(t), "last", "a").wait())
 }

@@ -45,8 +45,8 @@ func runExport(ctx context.Context, locker *redislock.Locker, host string, expor
 
 func checkExport(ctx context.Context, locker *redislock.Locker) error {
 	last, err := locker.LastTick(ctx, "export")
-	if err == nil && time.Since(last) > 26*time.Hour {
-		return fmt.Errorf("no export since %v", last)
+	if err == nil && time.Since(last).Abs() > 26*time.Hour { // a future tick blocks the job
+		return fmt.Errorf("the last export was for %v", last)
 	}
 	return err
 }
@@ -93,7 +93,7 @@ func TestRecipeScheduledJob(t *testing.T) {
 		time.Sleep(20 * time.Hour)
 		require.NoError(t, checkExport(t.Context(), r.Locker()), "the second run may still be going on")
 		time.Sleep(2 * time.Hour)
-		require.ErrorContains(t, checkExport(t.Context(), r.Locker()), "no export since 2000-01-01")
+		require.ErrorContains(t, checkExport(t.Context(), r.Locker()), "the last export was for 2000-01-01")
 		require.Equal(t, "2000-01-01 2000-01-03", <-spans)
 		time.Sleep(time.Minute)
 		require.NoError(t, checkExport(t.Context(), r.Locker()))
@@ -164,5 +164,14 @@ func TestRecipeLeader(t *testing.T) {
 		require.Equal(t, done, runIndexer(t.Context(), r.Locker(), "host-1", func(context.Context, int64) error { return done }))
 		require.Equal(t, time.Minute, time.Since(began))
 		synctest.Wait() // the term can end before Free has returned
+	})
+}
+
+func TestCheckExportNoticesTickInFuture(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		_, err := r.Locker().Once(t.Context(), "export", time.Now().AddDate(1, 0, 0), time.Minute,
+			func(context.Context, *redislock.Lock) error { return nil })
+		require.NoError(t, err)
+		require.ErrorContains(t, checkExport(t.Context(), r.Locker()), "2001-01-01")
 	})
 }
