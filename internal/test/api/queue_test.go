@@ -59,7 +59,8 @@ func TestPollingProcessesDoNotStarveEachOther(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.refuseSubscriptions()
-		counts := takeTurnsFor(t, 20*time.Second, 2, r.lockerOn(r.Connect()), r.lockerOn(r.Connect()))
+		// A poll finds the lock free by chance, so the shares even out slowly.
+		counts := takeTurnsFor(t, 80*time.Second, 2, r.lockerOn(r.Connect()), r.lockerOn(r.Connect()))
 		for _, n := range counts {
 			require.Greater(t, n, (counts[0]+counts[1])/10, counts)
 		}
