@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"log/slog"
 	"runtime"
 	"testing"
 
@@ -14,6 +15,8 @@ import (
 func TestMain(m *testing.M) {
 	// One thread is faster here, and makes scheduling nearly reproducible.
 	runtime.GOMAXPROCS(1)
-	logging.Disable() // go-redis would log every refused connection
+	// The logs of injected faults would bury the report of a failure.
+	logging.Disable()
+	slog.SetLogLoggerLevel(slog.LevelError + 1)
 	goleak.VerifyTestMain(m)
 }
