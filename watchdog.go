@@ -182,7 +182,7 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 	case reply.Floor > 0:
 		l.term.SetFloor(reply.Floor)
 	}
-	l.term.Renewed(r.lease, reply.Sent, err)
+	l.term.Renewed(r.lease, reply.Sent, w.causeOf(r, err))
 	if l.observed != nil {
 		l.observed.renewed(l.term.Remaining(), err)
 	}
@@ -207,6 +207,18 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 		}
 	}
 	w.setTimer(delay)
+}
+
+// causeOf returns the error that a loss should name after r has ended with err.
+// The last attempts may have only milliseconds, and their timeouts would hide an
+// earlier "connection refused".
+func (w *watchdog) causeOf(r renewalRequest, err error) error {
+	if r.attempt.Limit == r.lease.Remaining && transport.IsTimeout(err) {
+		if _, _, earlier := w.lock.term.Confirmed(); earlier != nil {
+			return earlier
+		}
+	}
+	return err
 }
 
 // logFailures logs one warning for a series of failed renewals, in the last

@@ -445,3 +445,28 @@ func TestRevokeDuringRenewalPromptsAnother(t *testing.T) {
 		require.NoError(t, lk.Drain(t.Context()))
 	})
 }
+
+// The last renewal has only the rest of the lease, so its timeout says little.
+func TestLossNamesTheFailureBeforeTheLastTimeout(t *testing.T) {
+	onEachBackend(t, "LOADING", func(t *testing.T, nodes []*fakeRedis, newLocker func() *redislock.Locker) {
+		const ttl = 3 * time.Second
+		for range 20 { // the timeout races with the end of the lease
+			lock, err := newLocker().Acquire(t.Context(), "a", ttl, redislock.WithWatchdog())
+			require.NoError(t, err)
+			for _, r := range nodes {
+				r.FailWith(func(string) string { return "LOADING Redis is loading the dataset in memory" })
+			}
+			time.Sleep(ttl * 9 / 10)
+			for _, r := range nodes {
+				r.SetRTT(ttl)
+			}
+			<-lock.Done()
+			require.ErrorContains(t, lock.Err(), "LOADING")
+			for _, r := range nodes {
+				r.SetRTT(0)
+				r.FailWith(nil)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
