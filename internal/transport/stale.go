@@ -89,8 +89,9 @@ type StalePool struct {
 // callers may keep refilling the pool, so it allows only one repeat for each idle
 // connection.
 //
-// A round of a quorum fails before all of its nodes have. The largest pool may
-// therefore show only when it is half used up, and a quorum gets twice the repeats.
+// The error of a quorum names only the first nodes to fail. With pools of 15 and
+// 30, the larger one may first be named after 15 repeats, when it has 15 left. So
+// a quorum gets twice the repeats.
 func (p *StalePool) Explains(err error) bool {
 	idle := idleAfter(err)
 	if own.As(err, new(multiError)) {
