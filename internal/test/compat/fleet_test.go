@@ -139,7 +139,7 @@ func TestFleetUnderContention(t *testing.T) {
 	})
 }
 
-// contend runs critical sections in processes of four versions, checking
+// contend runs critical sections in processes of several versions, checking
 // exclusion and fencing tokens. All of them keep competing until each has had
 // its share, so that starving one version fails the test.
 func contend(t *testing.T, servers []*redisserver.Server) {

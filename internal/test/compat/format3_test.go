@@ -80,21 +80,27 @@ func TestFleetSharesPermits(t *testing.T) {
 // which needs the versions to respect each other's turns. The exact order is not
 // checked, since a quorum passes over a waiter that a busy machine delays.
 func TestFleetTakesTurns(t *testing.T) {
-	const share, readers = 15, 3
+	const share = 15
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
-		var places, satisfied atomic.Int64 // a writer takes all places
+		var readers, writers, satisfied atomic.Int64
 		var callers []func()
 		deadline := time.Now().Add(4 * timeout)
 		for _, v := range append([]version{current}, format3Releases...) {
-			for method, weight := range map[string]int64{"Acquire": readers, "AcquireShared": 1} {
+			for method, holders := range map[string]*atomic.Int64{"Acquire": &writers, "AcquireShared": &readers} {
 				w := startWorker(t, v, servers...)
 				callers = append(callers, func() {
 					for n := 1; int(satisfied.Load()) < len(callers) && !t.Failed() && time.Now().Before(deadline); n++ {
 						var fence int64
 						assert.NoError(t, w.call(method, "", &fence))
-						assert.LessOrEqual(t, places.Add(weight), int64(readers))
+						holders.Add(1)
+						if holders == &writers {
+							assert.EqualValues(t, 1, writers.Load(), "concurrent writers")
+							assert.Zero(t, readers.Load(), "readers beside a writer")
+						} else {
+							assert.Zero(t, writers.Load(), "writers beside a reader")
+						}
 						time.Sleep(tick)
-						places.Add(-weight)
+						holders.Add(-1)
 						assert.NoError(t, w.call("Release", fence, nil))
 						if n == share && time.Now().Before(deadline) {
 							satisfied.Add(1)
