@@ -84,6 +84,10 @@ func (b *bystander) record(reports *bufio.Scanner) {
 // alsoGot reports whether the bystander has a copy of a signal that the
 // supervisor has just received.
 func (b *bystander) alsoGot(s unix.Signal) bool {
+	// If the signal arrives just before the shell blocks in read, its trap runs
+	// only when read returns. So a silent bystander gets a line to read.
+	wake := time.AfterFunc(bystanderWait/2, func() { _, _ = b.conn.WriteString("\n") })
+	defer wake.Stop()
 	timeout := time.After(bystanderWait)
 	for {
 		select {
