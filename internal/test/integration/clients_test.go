@@ -228,6 +228,39 @@ func TestServerLockOutlastsSilentIdleConnections(t *testing.T) {
 	})
 }
 
+// A distantConn reports a reset only when it is read, as if the reset were still
+// on its way during a write.
+type distantConn struct{ net.Conn }
+
+func (c distantConn) Write(b []byte) (int, error) {
+	_, _ = c.Conn.Write(b)
+	return len(b), nil
+}
+
+// distantHook makes each connection of a client a distantConn.
+type distantHook struct{}
+
+func (distantHook) DialHook(next redis.DialHook) redis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := next(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return distantConn{conn}, nil
+	}
+}
+
+func (distantHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (distantHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+// Under TLS 1.3, the server sends its alert after the client's handshake, and
+// resets the connection. On loopback, the reset often fails the client's first
+// write, and go-redis never reads the alert. With one server, a later attempt
+// sees it. A quorum needs a majority of alerts in one attempt, which a busy
+// machine may not give for minutes, so its servers are made to look distant.
 func TestServerRefusedCertificateEndsRun(t *testing.T) {
 	forEachTLSSite(t, func(t *testing.T, s tlsSite) {
 		ctx, cancel := context.WithTimeout(t.Context(), 4*soon)
@@ -235,7 +268,13 @@ func TestServerRefusedCertificateEndsRun(t *testing.T) {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			config := redisserver.TLSConfig()
 			config.Certificates, config.MaxVersion = nil, version
-			lk := lockerOf(t, s.connect(config), redislock.WithLogger(nil))
+			clients := s.connect(config)
+			if len(clients) > 1 {
+				for _, c := range clients {
+					c.AddHook(distantHook{})
+				}
+			}
+			lk := lockerOf(t, clients, redislock.WithLogger(nil))
 			require.ErrorContains(t, leader.New(lk, "a", time.Minute).Run(ctx,
 				func(context.Context, int64) error { return errCallback }), "tls: ")
 			require.ErrorContains(t, schedule.Run(ctx, lk, "a", schedule.Every(time.Hour), time.Minute,
