@@ -15,6 +15,8 @@
 # If a step fails, or a signal arrives before the failover starts, it resumes
 # writes. After that it ignores signals. If it is killed, writes resume within
 # 10 s, but the sentinels may fail over by themselves meanwhile and lose some.
+# Writes can also be lost if the first sentinel freezes during the pause, since
+# it goes on with the failover when it recovers.
 set -u
 [ $# -ge 2 ] || { echo "usage: $0 NAME redis://SENTINEL:PORT..." >&2; exit 2; }
 name=$1
@@ -89,7 +91,7 @@ catch_up 3 || fail 'A replica did not catch up. No failover was started.'
 
 # A failover cannot be called off, and writes to the old primary would be lost.
 trap '' HUP INT QUIT TERM
-ok cli -u "$1" SENTINEL FAILOVER "$name" || fail 'The sentinel did not confirm the failover.'
+ok cli -u "$1" SENTINEL FAILOVER "$name" || fail 'The sentinel did not confirm the failover. If it gave no reply, it may start one later, which would lose writes.'
 echo 'Started the failover. Signals are ignored until it ends.'
 await 15 promoted "$1" || fail 'No replica was promoted in time. If one still is, writes may be lost.'
 primary=$new

@@ -184,7 +184,7 @@ func TestServerFailoverScriptResumesWrites(t *testing.T) {
 
 		first := d.Sentinels()[0]
 		first.Do(t, "ACL", "SETUSER", "default", "-sentinel", "+sentinel|master", "+sentinel|get-master-addr-by-name")
-		stops("NOPERM.*did not confirm", scriptFault{})
+		stops("NOPERM.*did not confirm.*would lose writes", scriptFault{})
 		first.Do(t, "ACL", "SETUSER", "default", "+@all")
 
 		// Once the failover has begun, stopping would leave two primaries.
