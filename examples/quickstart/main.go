@@ -34,6 +34,7 @@ func main() {
 		workers.Go(func() {
 			err := locker.WithLock(ctx, "order:42", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
 				fmt.Println(name, "holds the lock, fence", lock.Fence())
+				defer fmt.Println(name, "gives it back")
 				select {
 				case <-time.After(time.Second): // the work
 					return order.write(name, lock.Fence())

@@ -28,6 +28,7 @@ func TestWorkersTakeTurnsAndStaleWriteFails(t *testing.T) {
 	granted := regexp.MustCompile(`(?m)^(alice|bob) holds the lock, fence (\d+)$`).FindAllStringSubmatch(string(out), -1)
 	require.Len(t, granted, 2, "%s", out)
 	require.NotEqual(t, granted[0][1], granted[1][1])
+	require.Regexp(t, `(?s)holds the lock.*gives it back.*holds the lock`, string(out))
 	first, err := strconv.ParseInt(granted[0][2], 10, 64)
 	require.NoError(t, err)
 	second, err := strconv.ParseInt(granted[1][2], 10, 64)
