@@ -49,6 +49,9 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	for runoffs := 0; r != nil && a.From != "" && op.swapBack(r, runoffs); runoffs++ {
 		r = op.reelect(a)
 	}
+	if r != nil && r.from != "" {
+		r.count(op.wait, r.decided) // no runoff follows, so a suspect node gets its time
+	}
 	reply := protocol.ExtendReply{Sent: op.began}
 	switch {
 	case r == nil: // a release has begun, and may yet be executed
@@ -111,7 +114,10 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 	}
 	op.mu.Unlock()
 
-	r.count(op.wait, r.decided)
+	// Two callers may have split the healthy nodes between their new tokens. If
+	// each kept its vote while it waited for a silent node, the other's runoff
+	// would fail too.
+	r.count(op.wait, func() bool { return r.decided() || r.from != "" && r.split() && r.exhausted() })
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.atRisk = !r.won()

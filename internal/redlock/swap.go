@@ -14,8 +14,7 @@ func (op *operation) swapBack(r *reelection, runoffs int) bool {
 		return false
 	}
 	r.count(op.wait, r.exhausted)
-	contested := r.no - len(r.available)
-	if r.won() || r.revoked || r.yes == 0 || r.yes+contested < op.quorum.majority() || !op.mayRunOff(runoffs) {
+	if !r.split() || !op.mayRunOff(runoffs) {
 		return false
 	}
 	if !r.held.Shared && op.hasNewHolder(r.from) {
@@ -24,6 +23,12 @@ func (op *operation) swapBack(r *reelection, runoffs int) bool {
 	op.awaitHandBacks(op.handBack(r.ballot))
 	op.awaitRunoff(r.ballot, runoffs)
 	return true // even out of time, so that no minority stays with the old token
+}
+
+// split reports whether r would have won with the nodes that other tokens hold.
+func (r *reelection) split() bool {
+	contested := r.no - len(r.available)
+	return !r.won() && !r.revoked && r.yes > 0 && r.yes+contested >= r.quorum.majority()
 }
 
 // hasNewHolder reports whether a majority is known to hold a token other than

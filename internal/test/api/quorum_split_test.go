@@ -1,6 +1,8 @@
 package api
 
 import (
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -93,6 +95,41 @@ func TestQuorumResumeWithNewTokenHasOneWinner(t *testing.T) {
 			q.requireOnlyFences()
 		}
 	})
+}
+
+// One caller takes the first node. The other starts later and takes the second.
+// If they waited for the silent third, each would block the other's runoffs.
+func TestQuorumSplitResumeDoesNotAwaitSilentNode(t *testing.T) {
+	for lag := nodeTimeout / 10; lag < nodeTimeout/2; lag += nodeTimeout / 10 {
+		t.Run(lag.String(), func(t *testing.T) {
+			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+				lockers, token := q.lockers(2), q.acquire("a", time.Minute).Detach()
+				time.Sleep(time.Second)
+				q.nodes[2].Net.Stall()
+				defer time.Sleep(cleanupWindow)
+				defer q.nodes[2].Net.Unstall()
+				for _, lk := range lockers { // they learn that the node is silent
+					_, err := lk.Inspect(t.Context(), "a")
+					require.NoError(t, err)
+				}
+				time.Sleep(2 * nodeTimeout)
+				began := time.Now()
+				var delayed atomic.Bool
+				q.nodes[1].Net.SetLatency(func() time.Duration {
+					if !delayed.Swap(true) {
+						return lag + quorumRTT
+					}
+					return quorumRTT / 4
+				})
+				lock := soleWinner(t, lockers, redislock.ErrNotHeld, func(lk *redislock.Locker) (*redislock.Lock, error) {
+					time.Sleep(time.Duration(slices.Index(lockers, lk)) * lag)
+					return lk.Resume(t.Context(), "a", token, time.Minute, redislock.WithNewToken())
+				})
+				require.Less(t, time.Since(began), lag+nodeTimeout)
+				require.NoError(t, lock.Release(t.Context()))
+			})
+		})
+	}
 }
 
 func TestQuorumResumeWithNewTokenSurvivesFaults(t *testing.T) {
