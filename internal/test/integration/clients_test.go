@@ -238,7 +238,7 @@ func (c distantConn) Write(b []byte) (int, error) {
 }
 
 // distantHook makes each connection of a client a distantConn.
-type distantHook struct{}
+type distantHook struct{ fakeredis.NopHook }
 
 func (distantHook) DialHook(next redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -248,12 +248,6 @@ func (distantHook) DialHook(next redis.DialHook) redis.DialHook {
 		}
 		return distantConn{conn}, nil
 	}
-}
-
-func (distantHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (distantHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // Under TLS 1.3, the server sends its alert after the client's handshake, and
