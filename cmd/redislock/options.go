@@ -88,7 +88,7 @@ func (o *options) setShared(text string) (err error) {
 func (o *options) jsonFlag(flags *flag.FlagSet) { flags.BoolVar(&o.json, "json", false, "print JSON") }
 
 func (o *options) maxAgeFlag(flags *flag.FlagSet) {
-	flags.Var(&o.maxAge, "max-age", "exit with 1 if the tick is more than `DURATION` from now")
+	flags.Var(&o.maxAge, "max-age", "exit with 1 if the tick is more than `DURATION` old or ahead")
 }
 
 func (o *options) yesFlag(flags *flag.FlagSet) {
