@@ -81,7 +81,8 @@ func TestScriptLinesLeadBackToTheirFiles(t *testing.T) {
 		for i, line := range lines {
 			text, err := sources.ReadFile(line.File)
 			require.NoError(t, err)
-			require.Equal(t, strings.SplitAfter(string(text), "\n")[line.Number-1], sent[i], "%s:%d", name, i+1)
+			written := strings.SplitAfter(string(text), "\n")[line.Number-1]
+			require.Equal(t, namedKey.Split(written, -1), numberedKey.Split(sent[i], -1), "%s:%d", name, i+1)
 		}
 	}
 }
@@ -123,10 +124,11 @@ func TestScriptsPassLuacheck(t *testing.T) {
 
 var (
 	redisCall   = regexp.MustCompile(`redis\.p?call\(\s*([^,)]*)(?:,\s*([^,)]*))?`)
-	keysIndex   = regexp.MustCompile(`KEYS\s*\[([^\]]*)\]`)
+	namedKey    = regexp.MustCompile(`KEYS\.[a-z]+`)
+	numberedKey = regexp.MustCompile(`KEYS\[[1-9]\]`)
 	keysMention = regexp.MustCompile(`\bKEYS\b`)
 	literalName = regexp.MustCompile(`^'[A-Z]+'$`)
-	literalKey  = regexp.MustCompile(`^KEYS\[[1-9]\]$`)
+	literalKey  = regexp.MustCompile(`^KEYS\.[a-z]+$`)
 )
 
 // keyless are the commands that take no key.
@@ -137,14 +139,25 @@ func TestScriptsUseKeysLiterally(t *testing.T) {
 		for _, call := range redisCall.FindAllStringSubmatch(text, -1) {
 			require.Regexp(t, literalName, call[1], "%s: %s: the command must be a literal", file, call[0])
 			if !slices.Contains(keyless, call[1]) {
-				require.Regexp(t, literalKey, call[2], "%s: %s: the key must be a literal KEYS[n]", file, call[0])
+				require.Regexp(t, literalKey, call[2], "%s: %s: the key must be a literal KEYS.name", file, call[0])
 			}
 		}
-		for _, index := range keysIndex.FindAllStringSubmatch(text, -1) {
-			require.Regexp(t, `^[1-9]$`, index[1], "%s: %s", file, index[0])
-		}
-		require.Len(t, keysIndex.FindAllString(text, -1), len(keysMention.FindAllString(text, -1)),
-			"%s: KEYS may only be indexed", file)
+		require.Len(t, namedKey.FindAllString(text, -1), len(keysMention.FindAllString(text, -1)),
+			"%s: write every key as KEYS.name", file)
+	}
+}
+
+func TestScriptKeysAreNumbered(t *testing.T) {
+	expand := func(text string) ([]protocol.Line, error) {
+		return protocol.Expand(fstest.MapFS{"lua/a.lua": {Data: []byte(text)}}, "a")
+	}
+	lines, err := expand("return #KEYS.lock, KEYS.holders")
+	require.NoError(t, err)
+	require.Equal(t, "return #KEYS[1], KEYS[5]", lines[0].Text)
+
+	for _, key := range []string{"KEYS.lease", "KEYS.locks", "KEYS.lock_2", "KEYS."} {
+		_, err := expand("\nreturn KEYS.lock, " + key + "\n")
+		require.EqualError(t, err, "lua/a.lua:2: unknown key "+key)
 	}
 }
 

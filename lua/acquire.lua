@@ -18,13 +18,13 @@ local ticket, lifetime, place, stale, limit = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
 -- Everything that can raise an error comes before the write.
 local time = redis.call('TIME')
 local at = time[1] .. string.sub('00000' .. time[2], -6)
-local contended = redis.call('EXISTS', KEYS[3]) == 1
-local set = redis.pcall('SET', KEYS[1], value, 'NX', 'PX', ttl)
+local contended = redis.call('EXISTS', KEYS.queue) == 1
+local set = redis.pcall('SET', KEYS.lock, value, 'NX', 'PX', ttl)
 local taken = set and not set.err
 local unopposed = taken and not contended and not limit
 
 -- The usual case of mint_fence: the time is the fence, as the last one is older.
-local replaced = unopposed and redis.pcall('SET', KEYS[2], at, 'PX', retention, 'GET')
+local replaced = unopposed and redis.pcall('SET', KEYS.fence, at, 'PX', retention, 'GET')
 if unopposed and (not replaced or #replaced == #at and replaced < at) then
   return string.sub(token, 1, 8) .. ' ' .. at .. ' ' .. at
 end
@@ -36,7 +36,7 @@ script_time = at
 if unopposed then
   local fence, err = correct_fence(replaced, retention)
   -- No lock may exist without a fence.
-  if err then redis.call('DEL', KEYS[1]) end
+  if err then redis.call('DEL', KEYS.lock) end
   return answer(token, err or fence .. ' ' .. at)
 end
 
@@ -53,11 +53,11 @@ end
 
 -- The lock's value, unless this request has set it.
 local current
-local record = redis.pcall('GET', KEYS[2])
+local record = redis.pcall('GET', KEYS.fence)
 local last_minted = not failed(record) and fence_in(record)
 
 if not taken then
-  current = redis.pcall('GET', KEYS[1])
+  current = redis.pcall('GET', KEYS.lock)
   if failed(record) then return refused('GET', record) end
   if failed(current) then return refused('GET', current) end
   -- Without memory for a new lock, a held one can still be confirmed or waited for.
@@ -96,7 +96,7 @@ local function complete(fence, err)
   if not limit then return fence .. ' ' .. at end
   own.fence = fence
   if not join(own, 0) then
-    redis.call('DEL', KEYS[1])
+    redis.call('DEL', KEYS.lock)
     return own.err
   end
   local last = contended and admit(1, retention) or own
@@ -109,14 +109,14 @@ local function conclude(queued, last)
   if not last then
     withdraw(ticket)
     if not grant(own, retention) then
-      redis.call('DEL', KEYS[1])
+      redis.call('DEL', KEYS.lock)
     elseif limit then
       join(own, 0)
     end
   end
   if own.grant and not own.holders then return complete(own.fence) end
   if own.grant or own.err then return own.grant or own.err end
-  return refuse(queued, redis.call('GET', KEYS[1]), last.fence)
+  return refuse(queued, redis.call('GET', KEYS.lock), last.fence)
 end
 
 -- The request has taken the lock key, but waiters may have a better right to it.
@@ -129,7 +129,7 @@ local function defer_to_waiters()
     withdraw(ticket)
   end
   local fence, err = mint_fence(retention)
-  if err then redis.call('DEL', KEYS[1]) end
+  if err then redis.call('DEL', KEYS.lock) end
   return complete(fence, err)
 end
 
@@ -137,7 +137,7 @@ end
 -- extension. It does rewrite an equal one, to give WAIT something to wait for. A
 -- shorter one may be the trial lease that release e6c2439 grants after an expiry.
 local function confirm()
-  if redis.call('PTTL', KEYS[1]) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
+  if redis.call('PTTL', KEYS.lock) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
   return complete(current_fence(last_minted, retention))
 end
 

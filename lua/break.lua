@@ -12,13 +12,13 @@ local seen, retention, prefix_length, name_length = ARGV[1], ARGV[2], ARGV[3], A
 -- include: target
 -- include: pass
 
-local current = redis.pcall('GET', KEYS[1])
+local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return refused('GET', current) end
 local target, tokens = find_target(current, seen)
 if current ~= target and current ~= 'kept:' .. target and current ~= 'revoked:' .. target then
   return answer(seen, not_held(NOT_HELD))
 end
-if shared_since(current) and KEYS[4] then redis.call('DEL', KEYS[4], KEYS[5]) end
+if shared_since(current) and KEYS.leases then redis.call('DEL', KEYS.leases, KEYS.holders) end
 pass_on(retention)
 notify_holders(tokens, prefix_length, name_length)
 return answer(seen, DONE)

@@ -18,27 +18,27 @@ end
 
 if channel then
   -- Only SET creates a key, so nothing lasts even if DEL and PEXPIRE are refused.
-  if try('set', redis.pcall('SET', KEYS[2], '0', 'PX', 1000)) then
-    try('hset', redis.pcall('HSET', KEYS[2], 'x', 'x'))
+  if try('set', redis.pcall('SET', KEYS.fence, '0', 'PX', 1000)) then
+    try('hset', redis.pcall('HSET', KEYS.fence, 'x', 'x'))
   end
-  try('get', redis.pcall('GET', KEYS[1]))
-  try('exists', redis.pcall('EXISTS', KEYS[1]))
-  try('pexpire', redis.pcall('PEXPIRE', KEYS[1], 1000))
-  try('pttl', redis.pcall('PTTL', KEYS[1]))
+  try('get', redis.pcall('GET', KEYS.lock))
+  try('exists', redis.pcall('EXISTS', KEYS.lock))
+  try('pexpire', redis.pcall('PEXPIRE', KEYS.lock, 1000))
+  try('pttl', redis.pcall('PTTL', KEYS.lock))
   try('time', redis.pcall('TIME'))
-  try('zadd', redis.pcall('ZADD', KEYS[3], 'XX', 0, 'x'))
-  try('zcard', redis.pcall('ZCARD', KEYS[3]))
-  try('zpopmin', redis.pcall('ZPOPMIN', KEYS[3]))
-  try('zrange', redis.pcall('ZRANGE', KEYS[3], 0, 0))
-  try('zrem', redis.pcall('ZREM', KEYS[3], 'x'))
-  try('zcount', redis.pcall('ZCOUNT', KEYS[4], 0, 0))
-  try('zscore', redis.pcall('ZSCORE', KEYS[4], 'x'))
-  try('hget', redis.pcall('HGET', KEYS[5], 'x'))
-  try('hdel', redis.pcall('HDEL', KEYS[5], 'x'))
+  try('zadd', redis.pcall('ZADD', KEYS.queue, 'XX', 0, 'x'))
+  try('zcard', redis.pcall('ZCARD', KEYS.queue))
+  try('zpopmin', redis.pcall('ZPOPMIN', KEYS.queue))
+  try('zrange', redis.pcall('ZRANGE', KEYS.queue, 0, 0))
+  try('zrem', redis.pcall('ZREM', KEYS.queue, 'x'))
+  try('zcount', redis.pcall('ZCOUNT', KEYS.leases, 0, 0))
+  try('zscore', redis.pcall('ZSCORE', KEYS.leases, 'x'))
+  try('hget', redis.pcall('HGET', KEYS.holders, 'x'))
+  try('hdel', redis.pcall('HDEL', KEYS.holders, 'x'))
   try('publish', redis.pcall('PUBLISH', channel, 'check'))
   try('pubsub|channels', redis.pcall('PUBSUB', 'CHANNELS', channel))
   local subscribers = try('pubsub|numsub', redis.pcall('PUBSUB', 'NUMSUB', channel))
   lines[1] = string.format('%d', subscribers and tonumber(subscribers[2]) or 0)
 end
-try('del', redis.pcall('DEL', KEYS[1], KEYS[2], KEYS[4], KEYS[5]))
+try('del', redis.pcall('DEL', KEYS.lock, KEYS.fence, KEYS.leases, KEYS.holders))
 return table.concat(lines, '\n')

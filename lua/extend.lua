@@ -21,11 +21,11 @@ local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
 -- Reads come first, since they can raise an error. The first write is a PEXPIRE,
 -- which Redis allows when it is out of memory.
-local current = redis.pcall('GET', KEYS[1])
+local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 if held and mode == 'grow' then
-  if redis.call('PTTL', KEYS[1]) < tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
-  if KEYS[2] and redis.call('PTTL', KEYS[2]) < tonumber(retention) then redis.call('PEXPIRE', KEYS[2], retention) end
+  if redis.call('PTTL', KEYS.lock) < tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
+  if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then redis.call('PEXPIRE', KEYS.fence, retention) end
   return string.sub(token, 1, 8) .. ' ' .. DONE
 end
 
@@ -36,7 +36,7 @@ end
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
 local function extended(code, recorded, metadata)
-  if not KEYS[2] then return DONE end
+  if not KEYS.fence then return DONE end
   if mode == 'grow' then
     keep_fence(retention)
     return DONE
@@ -48,7 +48,7 @@ end
 if failed(current) then return refused('GET', current) end
 if held then
   local recorded = last_fence()
-  redis.call('PEXPIRE', KEYS[1], ttl)
+  redis.call('PEXPIRE', KEYS.lock, ttl)
   return answer(token, extended(DONE, recorded, string.sub(current, #token + 1)))
 end
 
@@ -62,13 +62,13 @@ local function lost(...)
 end
 
 if not current then return lost(FREE, last_fence() or '') end
-if mode == 'adopt' and not KEYS[4] and shared_since(current) then
+if mode == 'adopt' and not KEYS.leases and shared_since(current) then
   return redis.error_reply('TRYAGAIN the slot of a shared lock is being moved')
 end
 local state, left = standing(current, token)
 if state == 'revoked' then return lost(REVOKED) end
 if not state then
-  local joinable = KEYS[4] and mode ~= 'adopt' and string.find(current, '^shared:%d+$')
+  local joinable = KEYS.leases and mode ~= 'adopt' and string.find(current, '^shared:%d+$')
   return joinable and lost(FREE, current) or lost()
 end
 

@@ -26,7 +26,7 @@ end
 -- holder across the nodes of a quorum.
 local function list_holders(list)
   local count, room = math.min(count_holders(), MAX_ENTRIES), MAX_BYTES
-  local tokens = count > 0 and redis.call('ZRANGE', KEYS[4], -count, -1) or {}
+  local tokens = count > 0 and redis.call('ZRANGE', KEYS.leases, -count, -1) or {}
   for i = #tokens, 1, -1 do
     local granted, metadata = holder_record(tokens[i])
     metadata = string.sub(metadata, 2)
@@ -36,9 +36,9 @@ local function list_holders(list)
   end
 end
 
-local value = redis.pcall('GET', KEYS[1])
+local value = redis.pcall('GET', KEYS.lock)
 if failed(value) then return refused('GET', value) end
-local left, fence = redis.call('PTTL', KEYS[1]), last_fence() or 0
+local left, fence = redis.call('PTTL', KEYS.lock), last_fence() or 0
 local since, revoked = shared_since(value)
 if since then
   local lease = token and select(2, standing(value, token))
@@ -51,11 +51,11 @@ local holders = {}
 -- A user of exclusive locks need not be allowed to read them.
 if since and not token then pcall(list_holders, holders) end
 
-local waiters = not token and KEYS[3] and redis.call('ZCARD', KEYS[3]) or 0
+local waiters = not token and KEYS.queue and redis.call('ZCARD', KEYS.queue) or 0
 local reply = {left, fence, since or fence, waiters, #holders, counted(value)}
 for _, holder in ipairs(holders) do reply[#reply + 1] = holder end
 local room = MAX_BYTES
-for _, text in ipairs(waiters > 0 and redis.pcall('ZRANGE', KEYS[3], 0, MAX_ENTRIES - 1) or {}) do
+for _, text in ipairs(waiters > 0 and redis.pcall('ZRANGE', KEYS.queue, 0, MAX_ENTRIES - 1) or {}) do
   local ticket = parse_ticket(text)
   local metadata = ticket and string.sub(ticket.metadata, 2) or ''
   room = room - #metadata

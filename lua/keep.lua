@@ -23,11 +23,11 @@ do
   local token, ticket, successor, lifetime = ARGV[1], ARGV[3], ARGV[4], ARGV[5]
   local granted, least = ARGV[6], ARGV[7]
 
-  local current = redis.pcall('GET', KEYS[1])
+  local current = redis.pcall('GET', KEYS.lock)
   if failed(current) then return refused('GET', current) end
   local left, code = hold_name(current, token, granted, least)
   if left then
-    if not KEYS[3] then return answer(token, code) end
+    if not KEYS.queue then return answer(token, code) end
     withdraw(ticket)
     announce_hold(left)
     if successor == '' then return answer(token, code) end

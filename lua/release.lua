@@ -20,10 +20,10 @@ local ticket, successor, lifetime = ARGV[3] or '', ARGV[4] or '', ARGV[5]
 
 -- 1. The token holds the lock, and nobody waits.
 
-local current = redis.pcall('GET', KEYS[1])
+local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
-if held and ticket == '' and successor == '' and (not KEYS[3] or redis.pcall('EXISTS', KEYS[3]) == 0) then
-  redis.call('DEL', KEYS[1])
+if held and ticket == '' and successor == '' and (not KEYS.queue or redis.pcall('EXISTS', KEYS.queue) == 0) then
+  redis.call('DEL', KEYS.lock)
   return string.sub(token, 1, 8) .. ' ' .. DONE
 end
 
@@ -41,7 +41,7 @@ local own = successor ~= '' and parse_ticket(successor) or nil
 -- lock. The successor needs left and description only for a shared lock.
 local function finish(code, holder, left, description)
   if not holder then
-    redis.call('DEL', KEYS[1])
+    redis.call('DEL', KEYS.lock)
     return code
   end
   if own and own.grant then return code .. ' ' .. NEXT_GRANTED .. ' ' .. own.grant end
@@ -63,7 +63,7 @@ end
 local state, shared_left = standing(current, token)
 local code = state == 'held' and DONE or REVOKED
 local vacant = true
-if shared_since(current) and KEYS[4] then vacant = depart(current, token, shared_left ~= nil, retention) end
+if shared_since(current) and KEYS.leases then vacant = depart(current, token, shared_left ~= nil, retention) end
 if state and not vacant then return answer(token, code) end
 
 -- 4. The rest: a lost or revoked lock, a last shared holder, or shared waiters.
@@ -77,6 +77,6 @@ if not state then return answer(token, withdrawal_err or not_found(current)) end
 if not held then first = next_waiter(own) end
 local last = first and serve(first, retention, own)
 if last and last.holders and not (own and own.grant) then
-  return answer(token, finish(code, last, describe(redis.call('GET', KEYS[1]))))
+  return answer(token, finish(code, last, describe(redis.call('GET', KEYS.lock))))
 end
 return answer(token, finish(code, last))

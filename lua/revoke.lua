@@ -10,18 +10,18 @@
 do
   local seen, prefix_length, name_length = ARGV[1], ARGV[3], ARGV[4]
 
-  local current = redis.pcall('GET', KEYS[1])
+  local current = redis.pcall('GET', KEYS.lock)
   if failed(current) then return refused('GET', current) end
   local target, tokens = find_target(current, seen)
   if current == 'revoked:' .. target then return answer(seen, DONE) end
   if current == target then
-    local marker, left = 'revoked:' .. target, redis.call('PTTL', KEYS[1])
+    local marker, left = 'revoked:' .. target, redis.call('PTTL', KEYS.lock)
     -- In the last millisecond PTTL is 0, which SET rejects.
     if left == 0 then left = 1 end
     -- Out of memory, Redis allows SET only after another write. This one is a no-op.
-    redis.pcall('ZREM', KEYS[1], '')
+    redis.pcall('ZREM', KEYS.lock, '')
     -- Another library's lock may have no expiry.
-    local set = left < 0 and redis.pcall('SET', KEYS[1], marker) or redis.pcall('SET', KEYS[1], marker, 'PX', left)
+    local set = left < 0 and redis.pcall('SET', KEYS.lock, marker) or redis.pcall('SET', KEYS.lock, marker, 'PX', left)
     if failed(set) then return refused('SET', set) end
     notify_holders(tokens, prefix_length, name_length)
     return answer(seen, DONE)

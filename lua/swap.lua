@@ -16,7 +16,7 @@ do
   local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[5]
   local floor, rank, nodes = ARGV[6], ARGV[7], ARGV[8]
 
-  local current = redis.pcall('GET', KEYS[1])
+  local current = redis.pcall('GET', KEYS.lock)
   if failed(current) then return refused('GET', current) end
   local state, shared = standing(current, old)
   if state == 'revoked' then return answer(token, not_held(NOT_HELD .. ' ' .. REVOKED)) end
@@ -27,7 +27,7 @@ do
       add_holder(token, select(2, holder_record(old)), ttl, fence)
       remove_holder(old)
     else
-      redis.call('SET', KEYS[1], token .. string.sub(current, #old + 1), 'PX', ttl)
+      redis.call('SET', KEYS.lock, token .. string.sub(current, #old + 1), 'PX', ttl)
     end
   end
   if nodes and shared_since(current) and standing(current, token) == 'held' then

@@ -14,12 +14,12 @@ local token, tick = ARGV[1], ARGV[2]
 -- include: absent
 -- include: value
 
-local current = redis.pcall('GET', KEYS[1])
+local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return refused('GET', current) end
-local reads_only = KEYS[1] == KEYS[2] and not tick
+local reads_only = KEYS.lock == KEYS.tick and not tick
 if not reads_only and not owns(current, token) then return answer(token, not_held(NOT_HELD)) end
 
-local last = redis.pcall('GET', KEYS[2])
+local last = redis.pcall('GET', KEYS.tick)
 if failed(last) then return refused('GET', last) end
 if last and (#last > 15 or not string.find(last, '^%-?%d+$')) then
   return redis.error_reply('WRONGTYPE the record of the last tick is not a time')
@@ -29,9 +29,9 @@ if tick then
   if not last or tonumber(tick) > tonumber(last) then last = tick end
   -- Redis lets a script exceed maxmemory after its first write, even one that
   -- changes nothing. A full server should not make a finished job run again.
-  redis.pcall('ZREM', KEYS[1], '')
+  redis.pcall('ZREM', KEYS.lock, '')
   -- A repeated request writes again, so that a WAIT after it covers the record.
-  local set = redis.pcall('SET', KEYS[2], last)
+  local set = redis.pcall('SET', KEYS.tick, last)
   if failed(set) then return refused('SET', set) end
 end
 return answer(token, last and DONE .. ' ' .. last or DONE)

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"path"
 	"strings"
+	"unicode"
 
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -52,6 +53,8 @@ type Line struct {
 // Redis 6 has no libraries, so a line "-- include: x" stands for lua/lib/x.lua or
 // else lua/x.lua. A file is included at most once per script. An include within a
 // block would hide the file from the code after it, and is an error.
+//
+// The files name their keys, as in KEYS.lock, and Expand numbers them.
 func Expand(fsys fs.FS, name string) ([]Line, error) {
 	e := expansion{fsys: fsys, seen: make(map[string]bool)}
 	err := e.add("lua/" + name + ".lua")
@@ -86,6 +89,10 @@ func (e *expansion) add(file string) error {
 				return err
 			}
 		case code != "" && !strings.HasPrefix(code, "--"):
+			text, err := numberKeys(text)
+			if err != nil {
+				return fmt.Errorf("%s:%d: %w", file, number, err)
+			}
 			e.lines = append(e.lines, Line{Text: text, File: file, Number: number})
 		}
 	}
@@ -98,4 +105,28 @@ func (e *expansion) locate(name string) string {
 		return library
 	}
 	return "lua/" + name + ".lua"
+}
+
+// keyNumbers holds the position of each key in a request. The tick takes the place
+// of the fence, which tick.lua does not use.
+var keyNumbers = map[string]int{
+	"lock": 1, "fence": 2, "tick": 2, "queue": 3, "leases": 4, "holders": 5, "waiters": 6, "turn": 7,
+}
+
+// numberKeys replaces each KEYS.name in line with KEYS[n]. Lua would read an
+// unknown name as nil, which the scripts take for a key that was left out.
+func numberKeys(line string) (string, error) {
+	for {
+		before, rest, found := strings.Cut(line, "KEYS.")
+		if !found {
+			return line, nil
+		}
+		after := strings.TrimLeftFunc(rest, func(r rune) bool { return r == '_' || unicode.In(r, unicode.Letter, unicode.Digit) })
+		name := strings.TrimSuffix(rest, after)
+		n, ok := keyNumbers[name]
+		if !ok {
+			return "", fmt.Errorf("unknown key KEYS.%s", name)
+		}
+		line = fmt.Sprintf("%sKEYS[%d]%s", before, n, after)
+	}
 }

@@ -31,7 +31,7 @@ end
 -- Returns the ticket whose turn it is, or nil if it is malformed, and its text.
 -- If own is not queued, its turn comes at own.place or else last.
 local function peek(own)
-  local head = redis.pcall('ZRANGE', KEYS[3], '0', '0', 'WITHSCORES')
+  local head = redis.pcall('ZRANGE', KEYS.queue, '0', '0', 'WITHSCORES')
   if own and (not head[1] or own.place and own.place < tonumber(head[2])) then return own, own.text end
   local ticket = head[1] and parse_ticket(head[1])
   if ticket and own and ticket.token == own.token then ticket = own end

@@ -7,13 +7,13 @@ local function close_shared()
   local abandoned = expired_holder()
   -- The marker is left to the caller. While the slot is migrating, a script cannot
   -- touch a key again once it has emptied it.
-  redis.call('DEL', KEYS[4], KEYS[5])
-  if not abandoned or not redis.pcall('ZRANGE', KEYS[3], '0', '0')[1] then return true end
+  redis.call('DEL', KEYS.leases, KEYS.holders)
+  if not abandoned or not redis.pcall('ZRANGE', KEYS.queue, '0', '0')[1] then return true end
 
   -- An expired holder may have been a frozen waiter, with others behind it. Free
   -- the lock and wake the waiters, so that they register again (roll.lua). As after
   -- any expiry, they cannot do so while the slot is migrating.
-  redis.call('DEL', KEYS[1])
+  redis.call('DEL', KEYS.lock)
   wake_all()
   return false
 end

@@ -6,7 +6,7 @@
 -- metadata of that lease. The second result is the shortest lease. A user who
 -- may not read the holders sees only what the marker implies.
 local function summarize_holders()
-  local longest = redis.call('PTTL', KEYS[1])
+  local longest = redis.call('PTTL', KEYS.lock)
   local holders, shortest, metadata = 1, longest, ''
   pcall(function()
     holders = math.max(count_holders(), 1)

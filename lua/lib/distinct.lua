@@ -8,6 +8,6 @@ local function distinct_fence(token, retention, floor, rank, nodes)
   local least = math.max(tonumber(last_fence() or now()), floor) + 1
   local fence = string.format('%.0f', least + (rank - math.fmod(least, nodes)) % nodes)
   raise_fence(fence, retention)
-  redis.call('HSET', KEYS[5], token, fence .. select(2, holder_record(token)))
+  redis.call('HSET', KEYS.holders, token, fence .. select(2, holder_record(token)))
   return fence
 end

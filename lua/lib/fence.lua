@@ -2,13 +2,13 @@
 
 -- Returns the last fence that was minted, or nil.
 local function last_fence()
-  return KEYS[2] and fence_in(redis.call('GET', KEYS[2]))
+  return KEYS.fence and fence_in(redis.call('GET', KEYS.fence))
 end
 
 -- Makes the record live for at least retention ms.
 local function keep_fence(retention)
-  if redis.call('PTTL', KEYS[2]) < tonumber(retention) then
-    redis.call('PEXPIRE', KEYS[2], retention)
+  if redis.call('PTTL', KEYS.fence) < tonumber(retention) then
+    redis.call('PEXPIRE', KEYS.fence, retention)
   end
 end
 

@@ -31,7 +31,7 @@ end
 -- as responsive. It returns the ms that the others have left to respond, or nil if
 -- the queue can be served now.
 local function drop_frozen(expired, caller)
-  local state = redis.call('HGET', KEYS[5], expired) or ''
+  local state = redis.call('HGET', KEYS.holders, expired) or ''
   if not string.find(state, '^roll:%d') then state = ping_waiters(caller) end
   local at = caller and string.find(state, ' ' .. caller, 1, true)
   if at then state = string.sub(state, 1, at - 1) .. string.sub(state, at + 1 + #caller) end
@@ -40,7 +40,7 @@ local function drop_frozen(expired, caller)
   local left = tonumber(deadline) - lease_clock()
   -- A deadline far ahead means that the clock has stepped back.
   if silent ~= '' and left > 0 and left <= 2 * RESPONSE_WINDOW then
-    redis.call('HSET', KEYS[5], expired, state)
+    redis.call('HSET', KEYS.holders, expired, state)
     return left
   end
   for _, ticket in ipairs(silent ~= '' and permit_waiters() or {}) do

@@ -1,4 +1,4 @@
--- The holders of a shared lock. KEYS[4] has their leases (leases.lua), and KEYS[5]
+-- The holders of a shared lock. KEYS.leases has their leases (leases.lua), and KEYS.holders
 -- maps each token to "fence[ metadata]". Both count only while the lock key holds
 -- the shared marker, and all three keys expire with the longest lease.
 
@@ -12,14 +12,14 @@ local function fits(limit, holders)
 end
 
 local function count_holders()
-  known.count = known.count or redis.call('ZCOUNT', KEYS[4], string.format('(%.0f', lease_clock()), '+inf')
+  known.count = known.count or redis.call('ZCOUNT', KEYS.leases, string.format('(%.0f', lease_clock()), '+inf')
   return known.count
 end
 
 -- Returns the remaining lease of token in ms, or nil if it is not a holder. A user
 -- of exclusive locks need not be allowed to ask.
 local function lease_of(token)
-  local score = redis.pcall('ZSCORE', KEYS[4], token)
+  local score = redis.pcall('ZSCORE', KEYS.leases, token)
   known.readable = not failed(score)
   local left = known.readable and score and tonumber(score) - lease_clock() or 0
   return left > 0 and left or nil
@@ -27,7 +27,7 @@ end
 
 -- Returns the remaining lease and the token at a rank: 0 ends first, -1 last.
 local function lease_at(rank)
-  local entry = redis.call('ZRANGE', KEYS[4], rank, rank, 'WITHSCORES')
+  local entry = redis.call('ZRANGE', KEYS.leases, rank, rank, 'WITHSCORES')
   return tonumber(entry[2] or 0) - lease_clock(), entry[1]
 end
 
@@ -48,29 +48,29 @@ end
 
 -- Returns a holder's fence, or nil, and its metadata with the leading space.
 local function holder_record(token)
-  local fence, metadata = string.match(redis.call('HGET', KEYS[5], token) or '', '^(%d+)(.*)$')
+  local fence, metadata = string.match(redis.call('HGET', KEYS.holders, token) or '', '^(%d+)(.*)$')
   return fence, metadata or ''
 end
 
 -- Makes the keys expire with the longest lease, and deletes them if none is left.
 local function follow_longest_lease()
   local longest = longest_lease() - lease_clock()
-  if longest <= 0 then return redis.call('DEL', KEYS[1], KEYS[4], KEYS[5]) end
+  if longest <= 0 then return redis.call('DEL', KEYS.lock, KEYS.leases, KEYS.holders) end
   if longest == known.followed then return end
   local left, began = string.format('%.0f', longest), now_ms()
-  redis.call('PEXPIRE', KEYS[1], left)
+  redis.call('PEXPIRE', KEYS.lock, left)
   -- The set's TTL counts from the start of the script, or a delay would be skew.
   timed(function(ms)
-    redis.call('PEXPIRE', KEYS[4], ms == began and left or string.format('%.0f', math.max(began + longest - ms, 1)))
+    redis.call('PEXPIRE', KEYS.leases, ms == began and left or string.format('%.0f', math.max(began + longest - ms, 1)))
   end)
-  redis.call('PEXPIRE', KEYS[5], left)
+  redis.call('PEXPIRE', KEYS.holders, left)
   known.followed = longest
 end
 
 local function set_lease(token, ttl)
   local ends = lease_clock() + ttl
   local last_end, last_holder = longest_lease()
-  redis.call('ZADD', KEYS[4], string.format('%.0f', ends), token)
+  redis.call('ZADD', KEYS.leases, string.format('%.0f', ends), token)
   known.count, known.shortest = nil, nil
   if ends >= last_end then
     known.last_end, known.last_holder = ends, token
@@ -83,8 +83,8 @@ end
 local function remove_holder(token)
   lease_clock()
   local _, last_holder = longest_lease()
-  redis.call('HDEL', KEYS[5], token)
-  redis.call('ZREM', KEYS[4], token)
+  redis.call('HDEL', KEYS.holders, token)
+  redis.call('ZREM', KEYS.leases, token)
   known.count, known.shortest = nil, nil
   if token == last_holder then
     known.last_end = nil
@@ -94,13 +94,13 @@ end
 
 local function add_holder(token, metadata, ttl, fence)
   -- If ZSCORE is denied, fail now. Otherwise the lock would later look lost.
-  if not known.readable then redis.call('ZSCORE', KEYS[4], token) end
+  if not known.readable then redis.call('ZSCORE', KEYS.leases, token) end
   lease_clock()
-  redis.call('HSET', KEYS[5], token, fence .. metadata)
+  redis.call('HSET', KEYS.holders, token, fence .. metadata)
   local ok, err = pcall(set_lease, token, ttl)
   if not ok then
     -- A lease that outlasted the set's TTL would look like skew and end the others.
-    redis.pcall('ZREM', KEYS[4], token)
+    redis.pcall('ZREM', KEYS.leases, token)
     known.last_end = nil
     error(err, 0)
   end
@@ -117,15 +117,15 @@ end
 local function share(token, metadata, ttl, fence)
   local clock = now_ms()
   known = {clock = clock, last_end = clock + ttl, last_holder = token, all_running = true, readable = true}
-  redis.call('DEL', KEYS[4], KEYS[5])
+  redis.call('DEL', KEYS.leases, KEYS.holders)
   -- If ZSCORE is denied, fail now, as in add_holder.
-  redis.call('ZSCORE', KEYS[4], token)
-  redis.call('HSET', KEYS[5], token, fence .. metadata)
-  redis.call('ZADD', KEYS[4], string.format('%.0f', known.last_end), token)
+  redis.call('ZSCORE', KEYS.leases, token)
+  redis.call('HSET', KEYS.holders, token, fence .. metadata)
+  redis.call('ZADD', KEYS.leases, string.format('%.0f', known.last_end), token)
   -- A delay before this looks like skew, but there is no other lease to shift.
-  redis.call('PEXPIRE', KEYS[4], ttl)
-  redis.call('PEXPIRE', KEYS[5], ttl)
-  redis.call('SET', KEYS[1], 'shared:' .. fence, 'PX', ttl)
+  redis.call('PEXPIRE', KEYS.leases, ttl)
+  redis.call('PEXPIRE', KEYS.holders, ttl)
+  redis.call('SET', KEYS.lock, 'shared:' .. fence, 'PX', ttl)
 end
 
 -- Adds token to that many holders, and returns nil or an error reply.
@@ -133,6 +133,6 @@ local function try_to_join(holders, token, metadata, ttl, fence)
   local ok, err = pcall(holders == 0 and share or add_holder, token, metadata, ttl, fence)
   if ok then return nil end
   -- The keys may have no TTL yet.
-  if holders == 0 and KEYS[4] then redis.pcall('DEL', KEYS[4], KEYS[5]) end
+  if holders == 0 and KEYS.leases then redis.pcall('DEL', KEYS.leases, KEYS.holders) end
   return refused('HSET, HDEL, ZADD, ZSCORE or ZRANGE', failed(err) and err or {err = err})
 end

@@ -1,4 +1,4 @@
--- The clock of shared leases. KEYS[4] is a sorted set of tokens, scored by the end
+-- The clock of shared leases. KEYS.leases is a sorted set of tokens, scored by the end
 -- of the lease in ms. After a migration the scores are in the old server's time,
 -- but the TTL is still right. The set expires with its last lease, so the skew is
 -- its expiry time minus its highest score.
@@ -46,7 +46,7 @@ end
 -- Returns the highest score and its token.
 local function longest_lease()
   if not known.last_end then
-    local entry = redis.call('ZRANGE', KEYS[4], '-1', '-1', 'WITHSCORES')
+    local entry = redis.call('ZRANGE', KEYS.leases, '-1', '-1', 'WITHSCORES')
     known.last_end, known.last_holder = tonumber(entry[2] or 0), entry[1]
   end
   return known.last_end, known.last_holder
@@ -64,10 +64,10 @@ local function lease_clock()
   if not known.clock then
     -- Usually there is no skew, and one reading shows it. It follows the PTTL, so
     -- that a stall between the two can only make the leases look longer.
-    local left = redis.call('PTTL', KEYS[4])
+    local left = redis.call('PTTL', KEYS.leases)
     latest_ms = read_ms()
     local skew = skew_at(latest_ms, left)
-    if skew ~= 0 then skew = timed(function(ms) return skew_at(ms, redis.call('PTTL', KEYS[4])) end) end
+    if skew ~= 0 then skew = timed(function(ms) return skew_at(ms, redis.call('PTTL', KEYS.leases)) end) end
     known.clock = now_ms() - skew
   end
   return known.clock

@@ -25,14 +25,14 @@ local function correct_fence(record, retention)
   local fence, recorded = now(), not failed(record)
   if not recorded then
     -- Redis 6.0 has no GET option.
-    record = redis.pcall('GET', KEYS[2])
+    record = redis.pcall('GET', KEYS.fence)
     if failed(record) then return nil, refused('GET', record) end
   end
   local last = tonumber(fence_in(record) or 0)
   if last >= tonumber(fence) then
     fence, recorded = string.format('%.0f', last + 1), false
   end
-  local set = recorded or redis.pcall('SET', KEYS[2], fence, 'PX', record_lifetime(fence, retention))
+  local set = recorded or redis.pcall('SET', KEYS.fence, fence, 'PX', record_lifetime(fence, retention))
   if failed(set) then return nil, refused('SET', set) end
   return fence
 end
@@ -42,7 +42,7 @@ end
 -- record keeps them growing if the clock steps back.
 local function mint_fence(retention)
   local fence = now()
-  local record = redis.pcall('SET', KEYS[2], fence, 'PX', retention, 'GET')
+  local record = redis.pcall('SET', KEYS.fence, fence, 'PX', retention, 'GET')
   -- Usually the record is older. Digits of equal length compare as their numbers do,
   -- and an error reply has no length.
   if not record or #record == #fence and record < fence then return fence end

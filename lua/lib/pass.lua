@@ -9,5 +9,5 @@ end
 -- Hands a lock whose holders are gone to the waiters, or else deletes it.
 local function pass_on(retention)
   local first = next_waiter()
-  if not (first and serve(first, retention)) then redis.call('DEL', KEYS[1]) end
+  if not (first and serve(first, retention)) then redis.call('DEL', KEYS.lock) end
 end

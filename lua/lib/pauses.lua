@@ -10,7 +10,7 @@
 local FIRST_PAUSE_AFTER, OUTSIDER_MEMORY, WRITER_WINDOW = 5000, 10000, 750
 local SHORT_PAUSE, LONG_PAUSE = {length = 40, every = 1000}, {length = 100, every = 250}
 
--- KEYS[7] holds these fields, separated by spaces. The first five are times in ms.
+-- KEYS.turn holds these fields, separated by spaces. The first five are times in ms.
 --
 --   due         the next pause
 --   paused      the end of the current pause
@@ -29,7 +29,7 @@ local function as_text(reply)
 end
 
 local function fence_record()
-  return string.match(as_text(redis.pcall('GET', KEYS[2])) or '', '^%d+$') or '1'
+  return string.match(as_text(redis.pcall('GET', KEYS.fence)) or '', '^%d+$') or '1'
 end
 
 local function after(ms)
@@ -62,7 +62,7 @@ local function start_pause()
 end
 
 local function load_turn()
-  local stored = as_text(redis.pcall('GET', KEYS[7])) or ''
+  local stored = as_text(redis.pcall('GET', KEYS.turn)) or ''
   local words = {string.match(stored, '^(%d+) (%d+) (%d+) (%d+) (%d+) (%S+) (%d+)$')}
   for i, word in ipairs(words) do turn[FIELDS[i]] = word end
 
@@ -77,13 +77,13 @@ end
 -- contention is over. wanted says that somebody waits.
 local function store_turn(held, wanted, grace)
   if not (wanted or held and turn.due ~= UNSET or writer_window_left()) then
-    redis.pcall('DEL', KEYS[7])
+    redis.pcall('DEL', KEYS.turn)
     return
   end
   if wanted and not held and turn.due == UNSET then turn.due = after(FIRST_PAUSE_AFTER) end
   turn.record = held and UNSET or fence_record()
   local words = {}
   for i, field in ipairs(FIELDS) do words[i] = turn[field] end
-  local lifetime = math.max(redis.call('PTTL', KEYS[1]), 0) + grace + OUTSIDER_MEMORY
-  redis.pcall('SET', KEYS[7], table.concat(words, ' '), 'PX', string.format('%.0f', lifetime))
+  local lifetime = math.max(redis.call('PTTL', KEYS.lock), 0) + grace + OUTSIDER_MEMORY
+  redis.pcall('SET', KEYS.turn, table.concat(words, ' '), 'PX', string.format('%.0f', lifetime))
 end

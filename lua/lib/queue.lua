@@ -1,5 +1,5 @@
--- The queue, KEYS[3], is a sorted set of tickets, scored by arrival in
--- microseconds. A ticket holds what is needed to grant the lock to a waiter:
+-- The queue is a sorted set of tickets, scored by arrival in microseconds.
+-- A ticket holds what is needed to grant the lock to a waiter:
 --
 --   token ttl n m inbox[ metadata]          exclusive
 --   token ttl 0n m inbox limit[ metadata]   shared; a limit of 0 is none
@@ -24,16 +24,16 @@ local RETRY_NOW = '-1'
 local function parse_ticket(text)
   local token, ttl, n, m, inbox, metadata = string.match(text, '^(%S+) (%d+) (%d+) (%d+) (%S+)(.*)$')
   local prefix, limit
-  if token and #m < 10 and tonumber(m) <= #KEYS[1] then
+  if token and #m < 10 and tonumber(m) <= #KEYS.lock then
     if string.find(n, '^0%d') then
       n, limit, metadata = string.sub(n, 2), string.match(metadata, '^ (%d+)(.*)$')
       if not limit then return nil end
     end
-    prefix = string.sub(KEYS[1], -n - m, -m - 1)
+    prefix = string.sub(KEYS.lock, -n - m, -m - 1)
   else
     token, ttl, n, inbox, metadata = string.match(text, '^(%S+) (%d+) (%d+) (%S+)(.*)$')
     if not token then return nil end
-    prefix = string.sub(KEYS[1], 1, tonumber(n))
+    prefix = string.sub(KEYS.lock, 1, tonumber(n))
   end
   if #ttl > 15 then return nil end
   return {
@@ -56,20 +56,20 @@ local function push(ticket, grant)
 end
 
 local function is_queued(text)
-  local score = redis.pcall('ZSCORE', KEYS[3], text)
+  local score = redis.pcall('ZSCORE', KEYS.queue, text)
   return score and not failed(score)
 end
 
 -- Queues a ticket at place, unless it is queued already, and reports success.
 local function enqueue(text, place, lifetime)
   -- A full server refuses ZADD even for a ticket that it has.
-  if failed(redis.pcall('ZADD', KEYS[3], 'NX', place, text)) and not is_queued(text) then return false end
-  redis.pcall('PEXPIRE', KEYS[3], lifetime)
+  if failed(redis.pcall('ZADD', KEYS.queue, 'NX', place, text)) and not is_queued(text) then return false end
+  redis.pcall('PEXPIRE', KEYS.queue, lifetime)
   return true
 end
 
 -- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function withdraw(text)
-  local removed = KEYS[3] and text and text ~= '' and redis.pcall('ZREM', KEYS[3], text)
+  local removed = KEYS.queue and text and text ~= '' and redis.pcall('ZREM', KEYS.queue, text)
   if failed(removed) and is_queued(text) then return refused('ZREM', removed) end
 end

@@ -6,6 +6,6 @@ local function raise_fence(fence, retention)
   if tonumber(last) >= tonumber(fence) then
     keep_fence(record_lifetime(last, retention))
   else
-    redis.call('SET', KEYS[2], fence, 'PX', record_lifetime(fence, retention))
+    redis.call('SET', KEYS.fence, fence, 'PX', record_lifetime(fence, retention))
   end
 end

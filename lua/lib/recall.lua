@@ -12,7 +12,7 @@ local LAST_RANK = '999'
 -- Returns the well-formed tickets in a range of ranks.
 local function tickets_between(first, last)
   local tickets = {}
-  for _, text in ipairs(redis.pcall('ZRANGE', KEYS[3], first, last)) do
+  for _, text in ipairs(redis.pcall('ZRANGE', KEYS.queue, first, last)) do
     tickets[#tickets + 1] = parse_ticket(text)
   end
   return tickets

@@ -22,7 +22,7 @@ local function describe_exclusive(value, fence)
   local token = string.match(value, '^[^ ]*', #marker + 1)
   -- Another program may have stored more than MaxMetadata.
   local metadata = string.sub(value, #marker + #token + 1, #marker + #token + 1 + 65536)
-  return redis.call('PTTL', KEYS[1]), (#token == 36 and fence or '0') .. ' ' .. marker .. metadata
+  return redis.call('PTTL', KEYS.lock), (#token == 36 and fence or '0') .. ' ' .. marker .. metadata
 end
 
 -- Returns the reply to a refused acquisition, given a description of the lock.

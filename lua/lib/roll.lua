@@ -17,9 +17,9 @@ local ROLL_LIFETIME = 250
 -- Empties the queue, asks every waiter but the caller to retry, and returns how
 -- many may respond. Those beyond the first thousand retry on their own timers.
 local function recall_waiters(own_text)
-  local queue = redis.pcall('ZPOPMIN', KEYS[3], 1000)
+  local queue = redis.pcall('ZPOPMIN', KEYS.queue, 1000)
   if failed(queue) then return 0 end
-  redis.pcall('DEL', KEYS[3])
+  redis.pcall('DEL', KEYS.queue)
   local others = 0
   for i = 1, #queue, 2 do
     local ticket = queue[i] ~= own_text and parse_ticket(queue[i])
@@ -34,7 +34,7 @@ end
 -- Stores and returns the marker, or returns nil if the server refuses.
 local function start_roll(expected)
   local marker = string.format('roll:%.0f:%d', tonumber(now()) + RESPONSE_WINDOW * 1000, expected)
-  if not failed(redis.pcall('SET', KEYS[1], marker, 'PX', ROLL_LIFETIME)) then return marker end
+  if not failed(redis.pcall('SET', KEYS.lock, marker, 'PX', ROLL_LIFETIME)) then return marker end
 end
 
 -- Reports whether value marks a re-registration that is complete. If one is still
@@ -42,7 +42,7 @@ end
 local function roll_state(value)
   local deadline, expected = string.match(value, '^roll:(%d+):(%d+)$')
   if not deadline then return false end
-  local registered, left = redis.pcall('ZCARD', KEYS[3]), tonumber(deadline) - tonumber(now())
+  local registered, left = redis.pcall('ZCARD', KEYS.queue), tonumber(deadline) - tonumber(now())
   if failed(registered) then registered = 0 end
   if left <= 0 or registered >= tonumber(expected) then return true end
   return false, registered <= 3 and math.ceil(left / 1000) or nil

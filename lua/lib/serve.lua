@@ -8,10 +8,10 @@
 
 -- Removes the first live waiter from the queue and returns it, or else returns own.
 local function next_waiter(own)
-  if not KEYS[3] then return nil end
+  if not KEYS.queue then return nil end
   for _ = 1, MOST_SERVED do
     -- This is also a write, after which Redis refuses nothing for lack of memory.
-    local text = redis.pcall('ZPOPMIN', KEYS[3])[1]
+    local text = redis.pcall('ZPOPMIN', KEYS.queue)[1]
     if not text then return own end
     local ticket = parse_ticket(text)
     if ticket then
@@ -36,7 +36,7 @@ end
 -- or sets ticket.err.
 local function grant(ticket, retention)
   if not mint_for(ticket, retention) then return false end
-  local set = redis.pcall('SET', KEYS[1], ticket.token .. ticket.metadata, 'PX', ticket.ttl)
+  local set = redis.pcall('SET', KEYS.lock, ticket.token .. ticket.metadata, 'PX', ticket.ttl)
   if failed(set) then
     ticket.err = refused('SET', set)
     return false

@@ -9,7 +9,7 @@ local function find_target(value, seen)
   local since, seen_since = shared_since(value), shared_since(seen)
   -- Each node of a quorum has its own first fence, and the caller names the latest.
   if since and seen_since and tonumber(since) <= tonumber(seen_since) then
-    return 'shared:' .. since, KEYS[4] and redis.pcall('ZRANGE', KEYS[4], -1000, -1) or {}
+    return 'shared:' .. since, KEYS.leases and redis.pcall('ZRANGE', KEYS.leases, -1000, -1) or {}
   end
   return seen, {string.match(seen, '^%S+')}
 end
@@ -25,7 +25,7 @@ end
 -- be relying on the release without being queued. A lock does not record its
 -- holder's inbox, and Resume may have moved it, so every inbox gets the message.
 local function notify_holders(tokens, prefix_length, name_length)
-  local prefix = string.sub(KEYS[1], -prefix_length - name_length, -name_length - 1)
+  local prefix = string.sub(KEYS.lock, -prefix_length - name_length, -name_length - 1)
   local pattern = string.gsub(prefix, '[%*%?%[%]\\]', '\\%0') .. 'inbox:*'
   local budget = 10000
   for _, channel in ipairs(redis.pcall('PUBSUB', 'CHANNELS', pattern)) do

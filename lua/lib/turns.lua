@@ -17,12 +17,12 @@ local contended
 
 -- Returns the reply to a GET of the lock key.
 local function open_turn(grace_ms)
-  grace, contended = tonumber(grace_ms), redis.pcall('EXISTS', KEYS[6], KEYS[7]) ~= 0
-  local value = redis.pcall('GET', KEYS[1])
+  grace, contended = tonumber(grace_ms), redis.pcall('EXISTS', KEYS.waiters, KEYS.turn) ~= 0
+  local value = redis.pcall('GET', KEYS.lock)
   if not contended then return value end
   load_turn()
   if not is_proxy_marker(value) then return value end
-  redis.pcall('DEL', KEYS[1])
+  redis.pcall('DEL', KEYS.lock)
   return false
 end
 
@@ -59,7 +59,7 @@ end
 -- is coming. It returns the first waiter, and whether this call woke it.
 local function close_turn(caller)
   if not contended and not caller.more then return nil end
-  local value, first = as_text(redis.pcall('GET', KEYS[1])), first_waiter()
+  local value, first = as_text(redis.pcall('GET', KEYS.lock)), first_waiter()
   local woke = false
   if first and admits(value, first.limit) then
     if first.limit and not pause_left() and not writer_window_left() then call_readers(caller.token) end

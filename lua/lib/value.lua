@@ -1,4 +1,4 @@
--- The lock key, KEYS[1], holds "token[ metadata]" or a marker. A marker keeps
+-- The lock key holds "token[ metadata]" or a marker. A marker keeps
 -- the name taken until it expires, and no token equals one:
 --
 --   kept:token[ metadata]   a minimum hold is running (hold.lua)

@@ -1,4 +1,4 @@
--- The waiters on a node of a quorum. KEYS[6] holds their tickets, scored by a place
+-- The waiters on a node of a quorum. KEYS.waiters holds their tickets, scored by a place
 -- that is the same on every node. Commands on it raise no errors: waiters that
 -- cannot queue fall back to polling.
 
@@ -12,13 +12,13 @@ local CALLED = '0'
 local MAX_AHEAD = 16
 
 local function waiter_at(rank)
-  return redis.pcall('ZRANGE', KEYS[6], rank, rank)[1]
+  return redis.pcall('ZRANGE', KEYS.waiters, rank, rank)[1]
 end
 
 -- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function leave(text)
-  local removed = text ~= '' and redis.pcall('ZREM', KEYS[6], text)
-  if failed(removed) and tonumber(redis.pcall('ZSCORE', KEYS[6], text)) then return refused('ZREM', removed) end
+  local removed = text ~= '' and redis.pcall('ZREM', KEYS.waiters, text)
+  if failed(removed) and tonumber(redis.pcall('ZSCORE', KEYS.waiters, text)) then return refused('ZREM', removed) end
 end
 
 -- Moves a ticket to place, and returns the place. It returns nil if the ticket
@@ -27,18 +27,18 @@ local function take_place(text, place, lifetime)
   local ticket = parse_ticket(text)
   if not ticket or not is_live(ticket) then return nil end
   if place == LAST then
-    local last = redis.pcall('ZRANGE', KEYS[6], -1, -1, 'WITHSCORES')
+    local last = redis.pcall('ZRANGE', KEYS.waiters, -1, -1, 'WITHSCORES')
     if failed(last) then return nil end
     place = string.format('%.0f', tonumber(last[2] or 0) + 1)
   end
-  if failed(redis.pcall('ZADD', KEYS[6], place, text)) then return nil end
-  redis.pcall('PEXPIRE', KEYS[6], lifetime)
+  if failed(redis.pcall('ZADD', KEYS.waiters, place, text)) then return nil end
+  redis.pcall('PEXPIRE', KEYS.waiters, lifetime)
   return place
 end
 
 -- Returns the number of tickets before text, or MAX_AHEAD if that is less.
 local function count_ahead(text)
-  for i, other in ipairs(redis.pcall('ZRANGE', KEYS[6], 0, MAX_AHEAD - 1)) do
+  for i, other in ipairs(redis.pcall('ZRANGE', KEYS.waiters, 0, MAX_AHEAD - 1)) do
     if other == text then return i - 1 end
   end
   return MAX_AHEAD
@@ -57,11 +57,11 @@ local function first_live(overdue)
 end
 
 local function is_called(text)
-  return text ~= '' and tonumber(redis.pcall('ZSCORE', KEYS[6], text)) == tonumber(CALLED)
+  return text ~= '' and tonumber(redis.pcall('ZSCORE', KEYS.waiters, text)) == tonumber(CALLED)
 end
 
 local function count_called()
-  return tonumber(redis.pcall('ZCOUNT', KEYS[6], CALLED, CALLED)) or 0
+  return tonumber(redis.pcall('ZCOUNT', KEYS.waiters, CALLED, CALLED)) or 0
 end
 
 -- Tells the readers ahead of the first writer to enter, except the caller, and
@@ -74,7 +74,7 @@ local function call_readers(caller)
     if not text then return false end
     local ticket = parse_ticket(text)
     if ticket and ticket.limit then
-      if failed(redis.pcall('ZADD', KEYS[6], 'XX', CALLED, text)) then return false end
+      if failed(redis.pcall('ZADD', KEYS.waiters, 'XX', CALLED, text)) then return false end
       if ticket.token ~= caller then push(ticket) end
       rank = rank + 1
     elseif ticket and is_live(ticket) then
@@ -95,9 +95,9 @@ end
 local function set_proxy(ticket, renew)
   local route = ticket and string.match(ticket.text, '^%S+ %d+ 0?(%d+ %d+ %S+)')
   local proxy = route and 'roll:' .. ticket.token .. ' 250 ' .. route
-  local old = redis.pcall('ZRANGE', KEYS[3], 0, 0)[1]
+  local old = redis.pcall('ZRANGE', KEYS.queue, 0, 0)[1]
   if old and old ~= proxy and string.find(old, '^roll:') then withdraw(old) end
-  if proxy and (old ~= proxy or renew) then enqueue(proxy, 0, redis.call('PTTL', KEYS[6])) end
+  if proxy and (old ~= proxy or renew) then enqueue(proxy, 0, redis.call('PTTL', KEYS.waiters)) end
 end
 
 -- Reports whether the value of the lock key is a marker that a proxy has caused.

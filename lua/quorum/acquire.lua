@@ -25,17 +25,17 @@ local at = ' ' .. now()
 
 -- Takes the lock key if it is free. It returns the fence, or nil and any error.
 local function take()
-  local set = redis.pcall('SET', KEYS[1], value, 'NX', 'PX', ttl)
+  local set = redis.pcall('SET', KEYS.lock, value, 'NX', 'PX', ttl)
   if failed(set) then return nil, refused('SET', set) end
   if not set then return nil end
   local fence, err = mint_fence(retention)
-  if err then redis.call('DEL', KEYS[1]) end
+  if err then redis.call('DEL', KEYS.lock) end
   return fence, err
 end
 
 -- The common case returns early, because Redis rebuilds every function below on
 -- each run.
-if not shared and redis.call('EXISTS', KEYS[6], KEYS[7]) == 0 then
+if not shared and redis.call('EXISTS', KEYS.waiters, KEYS.turn) == 0 then
   local fence = take()
   if fence then return answer(token, fence .. at) end
 end
@@ -66,7 +66,7 @@ end
 -- Adds the caller to that many shared holders, and returns nil or an error reply.
 local function join(holders, fence)
   local err = try_to_join(holders, token, string.sub(value, #token + 1), ttl, fence)
-  if err and holders == 0 then redis.call('DEL', KEYS[1]) end
+  if err and holders == 0 then redis.call('DEL', KEYS.lock) end
   return err
 end
 
@@ -85,7 +85,7 @@ local function vote(current)
     if shared_left < tonumber(ttl) then set_lease(token, ttl) end
     return current_fence(holder_record(token), retention)
   elseif state == 'held' then
-    if redis.call('PTTL', KEYS[1]) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS[1], ttl) end
+    if redis.call('PTTL', KEYS.lock) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
     return current_fence(last_fence(), retention)
   end
 

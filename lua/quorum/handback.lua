@@ -24,9 +24,9 @@ if returned then
     if old ~= '' then add_holder(old, select(2, holder_record(token)), shared_left, fence) end
     remove_holder(token)
   elseif old ~= '' then
-    redis.call('SET', KEYS[1], old .. string.sub(current, #token + 1), 'PX', math.max(redis.call('PTTL', KEYS[1]), 1))
+    redis.call('SET', KEYS.lock, old .. string.sub(current, #token + 1), 'PX', math.max(redis.call('PTTL', KEYS.lock), 1))
   else
-    redis.call('DEL', KEYS[1])
+    redis.call('DEL', KEYS.lock)
   end
   if take_place(ticket, place, lifetime) then contended = true end
 end

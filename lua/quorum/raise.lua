@@ -9,7 +9,7 @@ local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
 -- include: value
 -- include: raise
 
-local current = redis.pcall('GET', KEYS[1])
+local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return refused('GET', current) end
 if owns(current, token) then
   raise_fence(fence, retention)
@@ -21,5 +21,5 @@ end
 if standing(current, token) ~= 'held' then return answer(token, NOT_HELD) end
 raise_fence(fence, retention)
 local own, metadata = holder_record(token)
-if own and tonumber(own) < tonumber(fence) then redis.call('HSET', KEYS[5], token, fence .. metadata) end
+if own and tonumber(own) < tonumber(fence) then redis.call('HSET', KEYS.holders, token, fence .. metadata) end
 return answer(token, DONE)

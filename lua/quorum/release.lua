@@ -13,10 +13,10 @@ local granted, least = ARGV[6], ARGV[7]
 -- include: codes
 
 -- The common case: the token holds the node, and nobody waits.
-if not more and not least and redis.pcall('EXISTS', KEYS[6], KEYS[7]) == 0 then
-  local current = redis.pcall('GET', KEYS[1])
+if not more and not least and redis.pcall('EXISTS', KEYS.waiters, KEYS.turn) == 0 then
+  local current = redis.pcall('GET', KEYS.lock)
   if current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' ' then
-    redis.call('DEL', KEYS[1])
+    redis.call('DEL', KEYS.lock)
     return string.sub(token, 1, 8) .. ' ' .. DONE
   end
 end
@@ -32,7 +32,7 @@ local function release(value)
     if shared_since(value) then pcall(remove_holder, token) end
     return not_found(value)
   end
-  if shared then remove_holder(token) else redis.call('DEL', KEYS[1]) end
+  if shared then remove_holder(token) else redis.call('DEL', KEYS.lock) end
   return state == 'held' and DONE or REVOKED
 end
 
@@ -42,7 +42,7 @@ local STANDBYS = 3
 
 local function alert_standbys(first, ms)
   local rank = math.max(first.limit and count_called() or 0, 1)
-  for i, text in ipairs(redis.pcall('ZRANGE', KEYS[6], rank, rank + STANDBYS - 1)) do
+  for i, text in ipairs(redis.pcall('ZRANGE', KEYS.waiters, rank, rank + STANDBYS - 1)) do
     local waiter = parse_ticket(text)
     if waiter then push(waiter, string.format('0 %.0f', ms + (i - 1) * grace)) end
   end
@@ -57,7 +57,7 @@ if withdrawal_err and not standing(current, token) then return withdrawal_err en
 local kept, reply
 if least then kept, reply = hold_name(current, token, granted, least) end
 reply = reply or release(current)
-if pause and redis.pcall('EXISTS', KEYS[1]) == 0 then start_pause() end
+if pause and redis.pcall('EXISTS', KEYS.lock) == 0 then start_pause() end
 
 local first = close_turn({more = more})
 if first and kept then

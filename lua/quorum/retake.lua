@@ -23,7 +23,7 @@ if not held and unchanged and admits(current, shared) and (not current or count_
   if current then
     add_holder(token, metadata, ttl, fence)
   else
-    redis.call('SET', KEYS[1], value, 'PX', ttl)
+    redis.call('SET', KEYS.lock, value, 'PX', ttl)
     if shared then share(token, metadata, ttl, fence) end
   end
   held = true

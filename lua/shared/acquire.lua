@@ -16,7 +16,7 @@ reader.place = reader.place ~= '0' and tonumber(reader.place)
 
 -- 1. The lock has room, and nobody waits.
 
-local found = redis.pcall('GET', KEYS[1])
+local found = redis.pcall('GET', KEYS.lock)
 if failed(found) then return refused('GET', found) end
 local is_shared, is_revoked = shared_since(found)
 local own_lease = is_shared and lease_of(reader.token)
@@ -25,7 +25,7 @@ local sharing = is_shared and not is_revoked and not own_lease and count_holders
 -- A marker without holders is about to expire, or its holders were evicted and may
 -- still be at work. Either way there is no room.
 local room = not found or sharing > 0 and fits(reader.limit, sharing)
-if room and redis.call('EXISTS', KEYS[3]) == 0 then
+if room and redis.call('EXISTS', KEYS.queue) == 0 then
   local fence, err = mint_fence(reader.retention)
   err = err or try_to_join(sharing, reader.token, reader.metadata, reader.ttl, fence)
   return answer(reader.token, err or fence .. ' ' .. now() .. ' ' .. (sharing + 1))
@@ -58,7 +58,7 @@ end
 
 if is_shared then
   -- This changes nothing, but fails on a replica, whose data may be stale.
-  local set = redis.pcall('SET', KEYS[1], found, 'NX', 'PX', reader.ttl)
+  local set = redis.pcall('SET', KEYS.lock, found, 'NX', 'PX', reader.ttl)
   if failed(set) and not out_of_memory(set) then return refused('SET', set) end
   return answer(reader.token, own_lease and confirm_shared() or join_or_wait())
 end

@@ -5,15 +5,15 @@ local holder = ARGV[1]
 
 -- include: codes
 
-local marker = redis.pcall('EXISTS', KEYS[3]) == 0 and redis.pcall('GET', KEYS[1])
+local marker = redis.pcall('EXISTS', KEYS.queue) == 0 and redis.pcall('GET', KEYS.lock)
 local unawaited = type(marker) == 'string' and string.find(marker, '^shared:%d+$')
 
 -- 1. The token is the only holder. The set expires with its lease, so the clock
 -- need not be read.
 
-local holding = unawaited and redis.pcall('ZRANGE', KEYS[4], '0', '1')
+local holding = unawaited and redis.pcall('ZRANGE', KEYS.leases, '0', '1')
 if holding and #holding == 1 and holding[1] == holder then
-  redis.call('DEL', KEYS[1], KEYS[4], KEYS[5])
+  redis.call('DEL', KEYS.lock, KEYS.leases, KEYS.holders)
   return string.sub(holder, 1, 8) .. ' ' .. DONE
 end
 

@@ -34,7 +34,7 @@ var faults = []fault{
 		{"internal/waitq/grant.go", "arrived.Add(-age)", "arrived.Add(0 * age)"},
 	}},
 	{"a late renewal shortens an extended lease", "flaky,exclusive", []patch{
-		{"lua/extend.lua", "redis.call('PTTL', KEYS[1]) < tonumber(ttl)", "true"},
+		{"lua/extend.lua", "redis.call('PTTL', KEYS.lock) < tonumber(ttl)", "true"},
 	}},
 	{"a shorter lease counts only from the reply to Extend", "flaky,single", []patch{
 		{"lock.go", "l.term.Shorten(ttl)", "false"},
@@ -144,7 +144,7 @@ var faults = []fault{
 		{"lua/lib/holders.lua", "holders < limit", "holders <= limit"},
 	}},
 	{"a renewal keeps a dead holder alive", "outage,limited", []patch{
-		{"lua/extend.lua", "set_lease(token, ttl)", "for _, t in ipairs(redis.call('ZRANGE', KEYS[4], 0, -1)) do set_lease(t, ttl) end"},
+		{"lua/extend.lua", "set_lease(token, ttl)", "for _, t in ipairs(redis.call('ZRANGE', KEYS.leases, 0, -1)) do set_lease(t, ttl) end"},
 	}},
 	{"shared leases ignore the clock of the node that they came from", "reshard,shared", []patch{
 		{"lua/lib/leases.lua", "now_ms() - skew", "now_ms()"},
