@@ -29,8 +29,8 @@ if unopposed and (not replaced or #replaced == #at and replaced < at) then
   return string.sub(token, 1, 8) .. ' ' .. at .. ' ' .. at
 end
 
--- include: reply
--- include: mint
+-- include: answer
+-- include: mint_fence
 
 script_time = at
 if unopposed then
@@ -74,7 +74,7 @@ end
 
 -- include: fence
 -- include: describe
--- include: pass
+-- include: serve
 -- include: roll
 
 -- The request in the form of a parsed ticket, so that it can be served like one.

@@ -7,10 +7,11 @@
 -- The lengths locate the prefix in the key, as in a ticket.
 local seen, retention, prefix_length, name_length = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
--- include: reply
--- include: absent
--- include: target
--- include: pass
+-- include: answer
+-- include: not_held
+-- include: find_target
+-- include: notify_holders
+-- include: serve
 
 local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return refused('GET', current) end

@@ -31,7 +31,7 @@ end
 
 -- 2. The token holds the lock alone, and sets its lease.
 
--- include: reply
+-- include: answer
 -- include: fence
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
@@ -54,7 +54,7 @@ end
 
 -- 3. The token has lost the lock, or is a shared holder.
 
--- include: absent
+-- include: not_held
 -- include: standing
 
 local function lost(...)

@@ -1,14 +1,14 @@
--- Releases a lock that has a minimum hold (hold.lua), or continues as release.lua
+-- Releases a lock that has a minimum hold (hold_name.lua), or continues as release.lua
 -- if the hold is over.
 --
 -- Keys, arguments and replies are those of release.lua. Two more arguments are the
 -- time of the grant and the minimum hold, both in microseconds. The code of a
 -- repeated request is ALREADY_KEPT.
 
--- include: reply
--- include: hold
--- include: recall
--- include: successor
+-- include: answer
+-- include: hold_name
+-- include: broadcast
+-- include: defer_successor
 
 -- The waiters have set their timers by a lease that may be much longer than the
 -- hold. The first one retries, and so learns when to check. The others are told

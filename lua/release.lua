@@ -5,10 +5,10 @@
 -- Keys: lock, fence, queue, leases, holders. While a cluster moves the slot the
 -- queue is missing, and waiters find the free lock by retrying.
 -- Replies, where code is DONE, or REVOKED if the lock was revoked:
---   "NOT_HELD time fence exclusive since"      see evidence.lua
+--   "NOT_HELD time fence exclusive since"      see not_found.lua
 --   "code"                                     released
 --   "code NEXT_GRANTED fence time[ holders]"   the successor holds the lock
---   "code NEXT_QUEUED left time fence holder"  another waiter does; see successor.lua
+--   "code NEXT_QUEUED left time fence holder"  another waiter does; see defer_successor.lua
 --   "code NEXT_PASSED left time fence holder"  likewise, but no successor is queued
 
 local token, retention = ARGV[1], ARGV[2]
@@ -29,9 +29,9 @@ end
 
 -- 2. The token holds the lock, and the first waiter wants it for itself.
 
--- include: reply
--- include: serve
--- include: successor
+-- include: answer
+-- include: hand_to
+-- include: defer_successor
 
 if failed(current) then return refused('GET', current) end
 local withdrawal_err = withdraw(ticket)
@@ -68,9 +68,9 @@ if state and not vacant then return answer(token, code) end
 
 -- 4. The rest: a lost or revoked lock, a last shared holder, or shared waiters.
 
--- include: evidence
+-- include: not_found
 -- include: describe
--- include: pass
+-- include: serve
 
 -- A ticket that stays will be granted the lock, so the caller must try again.
 if not state then return answer(token, withdrawal_err or not_found(current)) end

@@ -3,9 +3,10 @@
 -- stops and releases. A minimum hold has no holder, so it is left to break.lua,
 -- whose keys, arguments and replies are the same.
 
--- include: reply
+-- include: answer
 -- include: errors
--- include: target
+-- include: find_target
+-- include: notify_holders
 
 do
   local seen, prefix_length, name_length = ARGV[1], ARGV[3], ARGV[4]

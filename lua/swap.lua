@@ -4,13 +4,13 @@
 -- bound of a late handback.
 --
 -- Keys, arguments and replies are those of extend.lua, plus the old token. A quorum
--- adds the floor, rank and nodes of distinct.lua.
+-- adds the floor, rank and nodes of distinct_fence.lua.
 
--- include: reply
--- include: absent
+-- include: answer
+-- include: not_held
 -- include: standing
--- include: mint
--- include: distinct
+-- include: mint_fence
+-- include: distinct_fence
 
 do
   local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[5]

@@ -10,8 +10,8 @@
 -- Without a tick, the script only reads.
 local token, tick = ARGV[1], ARGV[2]
 
--- include: reply
--- include: absent
+-- include: answer
+-- include: not_held
 -- include: value
 
 local current = redis.pcall('GET', KEYS.lock)

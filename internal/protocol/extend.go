@@ -15,7 +15,7 @@ type ExtendArgs struct {
 	Adopt bool   // report the fence, metadata and mode
 	From  string // with Adopt, the token to take the lock over from, or empty
 
-	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct.lua.
+	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct_fence.lua.
 	Floor       int64
 	Rank, Nodes int
 }

@@ -132,7 +132,7 @@ func ParseRelease(reply string) (ReleaseReply, error) {
 	return ReleaseReply{}, transport.Unexpected(reply)
 }
 
-// parseNotFound parses the reply that lua/lib/evidence.lua describes.
+// parseNotFound parses the reply that lua/lib/not_found.lua describes.
 func parseNotFound(reply string) (ReleaseReply, error) {
 	var n [5]int64
 	if count, err := integers(reply, n[:]); err != nil || count != 1 && count != len(n) {

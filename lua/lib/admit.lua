@@ -1,9 +1,9 @@
--- Admitting shared waiters. As in serve.lua, a refused command raises no error, and
+-- Admitting shared waiters. As in hand_to.lua, a refused command raises no error, and
 -- own is the caller's request or nil.
 
--- include: serve
+-- include: hand_to
 -- include: holders
--- include: frozen
+-- include: drop_frozen
 
 -- No push announces the death of a waiter. Shared waiters that fit, or that are
 -- behind a writer, therefore retry after this many ms.

@@ -1,4 +1,4 @@
--- include: mint
+-- include: mint_fence
 
 -- Returns the last fence that was minted, or nil.
 local function last_fence()

@@ -1,9 +1,9 @@
--- The holders of a shared lock. KEYS.leases has their leases (leases.lua), and KEYS.holders
+-- The holders of a shared lock. KEYS.leases has their leases (lease_clock.lua), and KEYS.holders
 -- maps each token to "fence[ metadata]". Both count only while the lock key holds
 -- the shared marker, and all three keys expire with the longest lease.
 
 -- include: errors
--- include: leases
+-- include: lease_clock
 
 -- Reports whether a request may hold the lock beside that many holders. Its limit
 -- is nil if it is exclusive, and 0 if it has none.

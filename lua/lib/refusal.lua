@@ -1,7 +1,7 @@
 -- What a request does when it cannot have the lock.
 
--- include: reply
--- include: clock
+-- include: answer
+-- include: now
 -- include: queue
 
 -- Queues the ticket in text at place, or else last, in place of the stale one. It

@@ -8,8 +8,8 @@
 -- their old places. A marker keeps the name until all have, or for RESPONSE_WINDOW
 -- ms. If no request comes after that, the marker expires.
 
--- include: clock
--- include: recall
+-- include: now
+-- include: broadcast
 
 -- How many ms the marker lasts.
 local ROLL_LIFETIME = 250

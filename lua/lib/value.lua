@@ -1,7 +1,7 @@
 -- The lock key holds "token[ metadata]" or a marker. A marker keeps
 -- the name taken until it expires, and no token equals one:
 --
---   kept:token[ metadata]   a minimum hold is running (hold.lua)
+--   kept:token[ metadata]   a minimum hold is running (hold_name.lua)
 --   roll:deadline:count     waiters are re-registering (roll.lua)
 --   shared:fence            shared holders have the name (holders.lua)
 --   revoked:value           the lock with that value was revoked (revoke.lua)

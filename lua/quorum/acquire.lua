@@ -14,11 +14,11 @@ local ticket, stale, place, lifetime = ARGV[6], ARGV[7], ARGV[8], ARGV[9]
 -- A waiter that is polling cannot queue. An admitted reader follows one of its
 -- process whose turn has come.
 local shared, polling, admitted = ARGV[10] == '1', ARGV[11] == '1', ARGV[12] == '1'
--- See distinct.lua.
+-- See distinct_fence.lua.
 local floor, rank, nodes = tonumber(ARGV[13]), tonumber(ARGV[14]), tonumber(ARGV[15])
 
--- include: reply
--- include: mint
+-- include: answer
+-- include: mint_fence
 
 -- This can raise an error, so it comes before any write.
 local at = ' ' .. now()
@@ -42,7 +42,7 @@ end
 
 -- include: refusal
 -- include: describe
--- include: distinct
+-- include: distinct_fence
 -- include: turns
 
 local RESERVED, NO_RIVAL = 'turn', '-'

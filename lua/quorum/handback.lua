@@ -9,7 +9,7 @@
 local token, bound, old, grace_ms = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local ticket, place, lifetime = ARGV[5], ARGV[6], ARGV[7]
 
--- include: reply
+-- include: answer
 -- include: fence
 -- include: turns
 

@@ -5,9 +5,9 @@
 
 local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
 
--- include: reply
+-- include: answer
 -- include: value
--- include: raise
+-- include: raise_fence
 
 local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return refused('GET', current) end

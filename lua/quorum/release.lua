@@ -1,7 +1,7 @@
 -- Frees a node if the token holds it, and wakes the next waiter.
 --
 -- Keys: those of quorum/acquire.lua.
--- Replies: DONE, REVOKED, ALREADY_KEPT, or that of evidence.lua.
+-- Replies: DONE, REVOKED, ALREADY_KEPT, or that of not_found.lua.
 
 local token, ticket, grace_ms = ARGV[1], ARGV[2], ARGV[3]
 -- Whether a waiter in the caller's process is about to try, and whether to pause.
@@ -21,8 +21,8 @@ if not more and not least and redis.pcall('EXISTS', KEYS.waiters, KEYS.turn) == 
   end
 end
 
--- include: evidence
--- include: hold
+-- include: not_found
+-- include: hold_name
 -- include: turns
 
 local function release(value)

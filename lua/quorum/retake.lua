@@ -9,8 +9,8 @@
 local token, value, ttl, retention, fence, seen = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
 local shared, grace_ms = ARGV[7] == '1', ARGV[8]
 
--- include: reply
--- include: raise
+-- include: answer
+-- include: raise_fence
 -- include: turns
 
 local current = open_turn(grace_ms)

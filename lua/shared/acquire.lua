@@ -9,9 +9,9 @@ local reader = {
 reader.metadata = string.sub(reader.value, #reader.token + 1)
 reader.place = reader.place ~= '0' and tonumber(reader.place)
 
--- include: reply
+-- include: answer
 -- include: value
--- include: mint
+-- include: mint_fence
 -- include: holders
 
 -- 1. The lock has room, and nobody waits.

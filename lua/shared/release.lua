@@ -19,7 +19,7 @@ end
 
 -- 2. The token is one of several.
 
--- include: reply
+-- include: answer
 -- include: holders
 
 if unawaited and lease_of(holder) then

@@ -56,7 +56,7 @@ var faults = []fault{
 		{"schedule/run.go", "min(r.host.Wait, r.until(next))", "r.host.Wait"},
 	}},
 	{"fences follow the clock alone", "mixed,single", []patch{
-		{"lua/lib/mint.lua", "last >= tonumber(fence)", "false"},
+		{"lua/lib/mint_fence.lua", "last >= tonumber(fence)", "false"},
 	}},
 	{"a release does not compare the token", "operator,single,exclusive", []patch{
 		{"lua/release.lua", "if not state then", "if not current then"},
@@ -147,7 +147,7 @@ var faults = []fault{
 		{"lua/extend.lua", "set_lease(token, ttl)", "for _, t in ipairs(redis.call('ZRANGE', KEYS.leases, 0, -1)) do set_lease(t, ttl) end"},
 	}},
 	{"shared leases ignore the clock of the node that they came from", "reshard,shared", []patch{
-		{"lua/lib/leases.lua", "now_ms() - skew", "now_ms()"},
+		{"lua/lib/lease_clock.lua", "now_ms() - skew", "now_ms()"},
 	}},
 	{"a reader passes a writer", "hot,single,shared", []patch{
 		{"lua/shared/acquire.lua", "then admit(sharing,", "then reader.place = 1 admit(sharing,"},

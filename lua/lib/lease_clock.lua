@@ -3,7 +3,7 @@
 -- but the TTL is still right. The set expires with its last lease, so the skew is
 -- its expiry time minus its highest score.
 
--- include: clock
+-- include: now
 
 -- What this run knows of the set, so that it reads nothing twice. Whatever changes
 -- the set must update it.

@@ -1,5 +1,5 @@
--- include: reply
--- include: absent
+-- include: answer
+-- include: not_held
 -- include: value
 -- include: fence
 

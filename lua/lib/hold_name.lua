@@ -1,4 +1,4 @@
--- include: reply
+-- include: answer
 -- include: value
 -- include: fence
 

@@ -1,4 +1,4 @@
--- include: raise
+-- include: raise_fence
 -- include: holders
 
 -- Gives a reader on a quorum a fence that no other node mints: one that exceeds

@@ -7,7 +7,7 @@
 -- tickets. A late waiter regains its place with its next attempt. Meanwhile the
 -- expired holder's record lists the silent ones: "roll:deadline[ token]...".
 
--- include: recall
+-- include: broadcast
 -- include: holders
 
 local function permit_waiters()

@@ -1,5 +1,5 @@
 -- include: errors
--- include: clock
+-- include: now
 
 -- Returns the fence in a record, or nil if another program wrote the record.
 -- Above 2^53 (the year 2255) Lua's numbers are inexact and would not grow.

@@ -1,7 +1,7 @@
 -- A release can bring the ticket of the next waiter in its own process, which
 -- saves that successor a request. It gets the lock if no waiter is ahead of it.
 
--- include: clock
+-- include: now
 -- include: queue
 
 -- What became of the successor.
