@@ -58,10 +58,10 @@ local last_minted = not failed(record) and fence_in(record)
 
 if not taken then
   current = redis.pcall('GET', KEYS.lock)
-  if failed(record) then return refused('GET', record) end
-  if failed(current) then return refused('GET', current) end
+  if failed(record) then return command_error('GET', record) end
+  if failed(current) then return command_error('GET', current) end
   -- Without memory for a new lock, a held one can still be confirmed or waited for.
-  if failed(set) and not (current and out_of_memory(set)) then return refused('SET', set) end
+  if failed(set) and not (current and out_of_memory(set)) then return command_error('SET', set) end
   current = current or ''
 
   local marker = string.find(current, '^%l+:')

@@ -14,7 +14,7 @@ local seen, retention, prefix_length, name_length = ARGV[1], ARGV[2], ARGV[3], A
 -- include: serve
 
 local current = redis.pcall('GET', KEYS.lock)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 local target, tokens = find_target(current, seen)
 if current ~= target and current ~= 'kept:' .. target and current ~= 'revoked:' .. target then
   return answer(seen, not_held(NOT_HELD))

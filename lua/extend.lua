@@ -25,7 +25,9 @@ local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 if held and mode == 'grow' then
   if redis.call('PTTL', KEYS.lock) < tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
-  if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then redis.call('PEXPIRE', KEYS.fence, retention) end
+  if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then
+    redis.call('PEXPIRE', KEYS.fence, retention)
+  end
   return string.sub(token, 1, 8) .. ' ' .. DONE
 end
 
@@ -45,7 +47,7 @@ local function extended(code, recorded, metadata)
   return err or code .. ' ' .. fence .. (mode == 'adopt' and metadata or '')
 end
 
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 if held then
   local recorded = last_fence()
   redis.call('PEXPIRE', KEYS.lock, ttl)

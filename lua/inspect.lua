@@ -37,7 +37,7 @@ local function list_holders(list)
 end
 
 local value = redis.pcall('GET', KEYS.lock)
-if failed(value) then return refused('GET', value) end
+if failed(value) then return command_error('GET', value) end
 local left, fence = redis.call('PTTL', KEYS.lock), last_fence() or 0
 local since, revoked = shared_since(value)
 if since then

@@ -1,5 +1,5 @@
--- Releases a lock that has a minimum hold (hold_name.lua), or continues as release.lua
--- if the hold is over.
+-- Releases a lock that has a minimum hold (hold_name.lua), or continues as
+-- release.lua if the hold is over.
 --
 -- Keys, arguments and replies are those of release.lua. Two more arguments are the
 -- time of the grant and the minimum hold, both in microseconds. The code of a
@@ -24,7 +24,7 @@ do
   local granted, least = ARGV[6], ARGV[7]
 
   local current = redis.pcall('GET', KEYS.lock)
-  if failed(current) then return refused('GET', current) end
+  if failed(current) then return command_error('GET', current) end
   local left, code = hold_name(current, token, granted, least)
   if left then
     if not KEYS.queue then return answer(token, code) end

@@ -8,7 +8,7 @@
 --   "NOT_HELD time fence exclusive since"      see not_found.lua
 --   "code"                                     released
 --   "code NEXT_GRANTED fence time[ holders]"   the successor holds the lock
---   "code NEXT_QUEUED left time fence holder"  another waiter does; see defer_successor.lua
+--   "code NEXT_QUEUED left time fence holder"  another waiter does (defer_successor.lua)
 --   "code NEXT_PASSED left time fence holder"  likewise, but no successor is queued
 
 local token, retention = ARGV[1], ARGV[2]
@@ -33,7 +33,7 @@ end
 -- include: hand_to
 -- include: defer_successor
 
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 local withdrawal_err = withdraw(ticket)
 local own = successor ~= '' and parse_ticket(successor) or nil
 

@@ -12,7 +12,7 @@ do
   local seen, prefix_length, name_length = ARGV[1], ARGV[3], ARGV[4]
 
   local current = redis.pcall('GET', KEYS.lock)
-  if failed(current) then return refused('GET', current) end
+  if failed(current) then return command_error('GET', current) end
   local target, tokens = find_target(current, seen)
   if current == 'revoked:' .. target then return answer(seen, DONE) end
   if current == target then
@@ -23,7 +23,7 @@ do
     redis.pcall('ZREM', KEYS.lock, '')
     -- Another library's lock may have no expiry.
     local set = left < 0 and redis.pcall('SET', KEYS.lock, marker) or redis.pcall('SET', KEYS.lock, marker, 'PX', left)
-    if failed(set) then return refused('SET', set) end
+    if failed(set) then return command_error('SET', set) end
     notify_holders(tokens, prefix_length, name_length)
     return answer(seen, DONE)
   end

@@ -17,7 +17,7 @@ do
   local floor, rank, nodes = ARGV[6], ARGV[7], ARGV[8]
 
   local current = redis.pcall('GET', KEYS.lock)
-  if failed(current) then return refused('GET', current) end
+  if failed(current) then return command_error('GET', current) end
   local state, shared = standing(current, old)
   if state == 'revoked' then return answer(token, not_held(NOT_HELD .. ' ' .. REVOKED)) end
   if state then

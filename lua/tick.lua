@@ -15,12 +15,12 @@ local token, tick = ARGV[1], ARGV[2]
 -- include: value
 
 local current = redis.pcall('GET', KEYS.lock)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 local reads_only = KEYS.lock == KEYS.tick and not tick
 if not reads_only and not owns(current, token) then return answer(token, not_held(NOT_HELD)) end
 
 local last = redis.pcall('GET', KEYS.tick)
-if failed(last) then return refused('GET', last) end
+if failed(last) then return command_error('GET', last) end
 if last and (#last > 15 or not string.find(last, '^%-?%d+$')) then
   return redis.error_reply('WRONGTYPE the record of the last tick is not a time')
 end
@@ -32,6 +32,6 @@ if tick then
   redis.pcall('ZREM', KEYS.lock, '')
   -- A repeated request writes again, so that a WAIT after it covers the record.
   local set = redis.pcall('SET', KEYS.tick, last)
-  if failed(set) then return refused('SET', set) end
+  if failed(set) then return command_error('SET', set) end
 end
 return answer(token, last and DONE .. ' ' .. last or DONE)

@@ -5,6 +5,6 @@ end
 
 -- Returns the script's reply for a failed command. Unlike an error raised by
 -- redis.call, it starts with the server's error code on every version.
-local function refused(command, reply)
+local function command_error(command, reply)
   return redis.error_reply(reply.err .. ' (command ' .. command .. ')')
 end

@@ -38,7 +38,7 @@ local function grant(ticket, retention)
   if not mint_for(ticket, retention) then return false end
   local set = redis.pcall('SET', KEYS.lock, ticket.token .. ticket.metadata, 'PX', ticket.ttl)
   if failed(set) then
-    ticket.err = refused('SET', set)
+    ticket.err = command_error('SET', set)
     return false
   end
   ticket.grant = ticket.fence .. ' ' .. now()

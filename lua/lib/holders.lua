@@ -1,6 +1,7 @@
--- The holders of a shared lock. KEYS.leases has their leases (lease_clock.lua), and KEYS.holders
--- maps each token to "fence[ metadata]". Both count only while the lock key holds
--- the shared marker, and all three keys expire with the longest lease.
+-- The holders of a shared lock. KEYS.leases has their leases (lease_clock.lua),
+-- and KEYS.holders maps each token to "fence[ metadata]". Both count only while
+-- the lock key holds the shared marker, and all three keys expire with the
+-- longest lease.
 
 -- include: errors
 -- include: lease_clock
@@ -134,5 +135,5 @@ local function try_to_join(holders, token, metadata, ttl, fence)
   if ok then return nil end
   -- The keys may have no TTL yet.
   if holders == 0 and KEYS.leases then redis.pcall('DEL', KEYS.leases, KEYS.holders) end
-  return refused('HSET, HDEL, ZADD, ZSCORE or ZRANGE', failed(err) and err or {err = err})
+  return command_error('HSET, HDEL, ZADD, ZSCORE or ZRANGE', failed(err) and err or {err = err})
 end

@@ -1,7 +1,7 @@
--- The clock of shared leases. KEYS.leases is a sorted set of tokens, scored by the end
--- of the lease in ms. After a migration the scores are in the old server's time,
--- but the TTL is still right. The set expires with its last lease, so the skew is
--- its expiry time minus its highest score.
+-- The clock of shared leases. KEYS.leases is a sorted set of tokens, scored by
+-- the end of the lease in ms. After a migration the scores are in the old
+-- server's time, but the TTL is still right. The set expires with its last lease,
+-- so the skew is its expiry time minus its highest score.
 
 -- include: now
 

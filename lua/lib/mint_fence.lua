@@ -26,14 +26,14 @@ local function correct_fence(record, retention)
   if not recorded then
     -- Redis 6.0 has no GET option.
     record = redis.pcall('GET', KEYS.fence)
-    if failed(record) then return nil, refused('GET', record) end
+    if failed(record) then return nil, command_error('GET', record) end
   end
   local last = tonumber(fence_in(record) or 0)
   if last >= tonumber(fence) then
     fence, recorded = string.format('%.0f', last + 1), false
   end
   local set = recorded or redis.pcall('SET', KEYS.fence, fence, 'PX', record_lifetime(fence, retention))
-  if failed(set) then return nil, refused('SET', set) end
+  if failed(set) then return nil, command_error('SET', set) end
   return fence
 end
 

@@ -71,5 +71,5 @@ end
 -- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function withdraw(text)
   local removed = KEYS.queue and text and text ~= '' and redis.pcall('ZREM', KEYS.queue, text)
-  if failed(removed) and is_queued(text) then return refused('ZREM', removed) end
+  if failed(removed) and is_queued(text) then return command_error('ZREM', removed) end
 end

@@ -1,6 +1,6 @@
--- The waiters on a node of a quorum. KEYS.waiters holds their tickets, scored by a place
--- that is the same on every node. Commands on it raise no errors: waiters that
--- cannot queue fall back to polling.
+-- The waiters on a node of a quorum. KEYS.waiters holds their tickets, scored by
+-- a place that is the same on every node. Commands on it raise no errors: waiters
+-- that cannot queue fall back to polling.
 
 -- include: queue
 
@@ -18,7 +18,9 @@ end
 -- Removes a ticket, if there is one. It returns an error reply if the ticket stays.
 local function leave(text)
   local removed = text ~= '' and redis.pcall('ZREM', KEYS.waiters, text)
-  if failed(removed) and tonumber(redis.pcall('ZSCORE', KEYS.waiters, text)) then return refused('ZREM', removed) end
+  if failed(removed) and tonumber(redis.pcall('ZSCORE', KEYS.waiters, text)) then
+    return command_error('ZREM', removed)
+  end
 end
 
 -- Moves a ticket to place, and returns the place. It returns nil if the ticket

@@ -26,7 +26,7 @@ local at = ' ' .. now()
 -- Takes the lock key if it is free. It returns the fence, or nil and any error.
 local function take()
   local set = redis.pcall('SET', KEYS.lock, value, 'NX', 'PX', ttl)
-  if failed(set) then return nil, refused('SET', set) end
+  if failed(set) then return nil, command_error('SET', set) end
   if not set then return nil end
   local fence, err = mint_fence(retention)
   if err then redis.call('DEL', KEYS.lock) end
@@ -140,7 +140,7 @@ local function refuse(current, queued, wait)
 end
 
 local current = open_turn(grace_ms)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 if turn.woken == token then turn.woken = UNSET end
 leave(stale)
 local called = contended and shared and is_called(ticket)

@@ -14,7 +14,7 @@ local ticket, place, lifetime = ARGV[5], ARGV[6], ARGV[7]
 -- include: turns
 
 local current = open_turn(grace_ms)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 local state, shared_left = standing(current, token)
 local shared = shared_left ~= nil
 local fence = state == 'held' and (shared and holder_record(token) or last_fence())
@@ -24,7 +24,8 @@ if returned then
     if old ~= '' then add_holder(old, select(2, holder_record(token)), shared_left, fence) end
     remove_holder(token)
   elseif old ~= '' then
-    redis.call('SET', KEYS.lock, old .. string.sub(current, #token + 1), 'PX', math.max(redis.call('PTTL', KEYS.lock), 1))
+    local left = math.max(redis.call('PTTL', KEYS.lock), 1)
+    redis.call('SET', KEYS.lock, old .. string.sub(current, #token + 1), 'PX', left)
   else
     redis.call('DEL', KEYS.lock)
   end

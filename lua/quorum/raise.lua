@@ -10,7 +10,7 @@ local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
 -- include: raise_fence
 
 local current = redis.pcall('GET', KEYS.lock)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 if owns(current, token) then
   raise_fence(fence, retention)
   return answer(token, DONE)

@@ -49,7 +49,7 @@ local function alert_standbys(first, ms)
 end
 
 local current = open_turn(grace_ms)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 -- A ticket that stays would keep getting turns, so the caller must try again.
 local withdrawal_err = contended and leave(ticket)
 if withdrawal_err and not standing(current, token) then return withdrawal_err end

@@ -14,7 +14,7 @@ local shared, grace_ms = ARGV[7] == '1', ARGV[8]
 -- include: turns
 
 local current = open_turn(grace_ms)
-if failed(current) then return refused('GET', current) end
+if failed(current) then return command_error('GET', current) end
 local held = standing(current, token) == 'held'
 local unchanged = (current or last_fence() or '') == seen
 if not held and unchanged and admits(current, shared) and (not current or count_holders() > 0) then

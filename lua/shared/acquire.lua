@@ -17,7 +17,7 @@ reader.place = reader.place ~= '0' and tonumber(reader.place)
 -- 1. The lock has room, and nobody waits.
 
 local found = redis.pcall('GET', KEYS.lock)
-if failed(found) then return refused('GET', found) end
+if failed(found) then return command_error('GET', found) end
 local is_shared, is_revoked = shared_since(found)
 local own_lease = is_shared and lease_of(reader.token)
 local sharing = is_shared and not is_revoked and not own_lease and count_holders() or 0
@@ -59,7 +59,7 @@ end
 if is_shared then
   -- This changes nothing, but fails on a replica, whose data may be stale.
   local set = redis.pcall('SET', KEYS.lock, found, 'NX', 'PX', reader.ttl)
-  if failed(set) and not out_of_memory(set) then return refused('SET', set) end
+  if failed(set) and not out_of_memory(set) then return command_error('SET', set) end
   return answer(reader.token, own_lease and confirm_shared() or join_or_wait())
 end
 

@@ -12,7 +12,8 @@ import (
 )
 
 // A scriptBug is a client hook that patches the scripts on their way to Redis.
-// The server never learns the original digest, so every run is an EVAL.
+// The server never learns the original digest, so every run is an EVAL. By then
+// the keys are numbered, so a patch says KEYS[4] for KEYS.leases.
 type scriptBug struct {
 	file, old, new string
 	want           string // part of the violation that it must cause
