@@ -57,8 +57,10 @@ type Line struct {
 // The files name their keys, as in KEYS.lock, and Expand numbers them.
 func Expand(fsys fs.FS, name string) ([]Line, error) {
 	e := expansion{fsys: fsys, seen: make(map[string]bool)}
-	err := e.add("lua/" + name + ".lua")
-	return e.lines, err
+	if err := e.add("lua/" + name + ".lua"); err != nil {
+		return nil, err
+	}
+	return e.lines, nil
 }
 
 type expansion struct {
@@ -86,7 +88,7 @@ func (e *expansion) add(file string) error {
 			return fmt.Errorf("%s:%d: an include must stand at the top level", file, number)
 		case isInclude:
 			if err := e.add(e.locate(name)); err != nil {
-				return err
+				return fmt.Errorf("%s:%d: %w", file, number, err)
 			}
 		case code != "" && !strings.HasPrefix(code, "--"):
 			text, err := numberKeys(text)

@@ -6,6 +6,8 @@ package main
 
 import (
 	"fmt"
+	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"slices"
@@ -14,17 +16,30 @@ import (
 )
 
 func main() {
-	root := os.DirFS(".")
+	os.Exit(run(os.DirFS("."), os.Args[1:], os.Stdout, os.Stderr))
+}
+
+// run returns the exit status: 1 for a broken script, and 2 for a wrong name.
+func run(root fs.FS, args []string, stdout, stderr io.Writer) int {
 	scripts := protocol.Load(root)
-	if len(os.Args) != 2 || scripts[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "printscript: name one of these scripts:")
+	if len(args) != 1 || scripts[args[0]] == nil {
+		fmt.Fprintln(stderr, "printscript: name one of these scripts:")
 		for _, name := range slices.Sorted(maps.Keys(scripts)) {
-			fmt.Fprintln(os.Stderr, scripts[name].Digest(), name)
+			if _, err := protocol.Expand(root, name); err != nil { // Digest would panic
+				fmt.Fprintf(stderr, "%s is broken: %v\n", name, err)
+				continue
+			}
+			fmt.Fprintln(stderr, scripts[name].Digest(), name)
 		}
-		os.Exit(2)
+		return 2
 	}
-	lines, _ := protocol.Expand(root, os.Args[1]) // Load has done the same
+	lines, err := protocol.Expand(root, args[0])
+	if err != nil {
+		fmt.Fprintln(stderr, "printscript:", err)
+		return 1
+	}
 	for i, line := range lines {
-		fmt.Printf("%3d  %-28s %s", i+1, fmt.Sprint(line.File, ":", line.Number), line.Text)
+		fmt.Fprintf(stdout, "%3d  %-30s %s", i+1, fmt.Sprint(line.File, ":", line.Number), line.Text)
 	}
+	return 0
 }
