@@ -1,4 +1,4 @@
--- The codes in replies. internal/protocol has the same.
+-- The general codes in replies. internal/protocol has the same.
 local NOT_HELD, DONE, REVOKED, ALREADY_KEPT = '0', '1', '2', '3'
 -- Of an extension: success for a shared holder, and a lock that excludes nobody.
 local DONE_SHARED, FREE = '2', '1'
