@@ -8,8 +8,9 @@ help: ## list the targets
 fmt: ## format all Go files
 	gofmt -s -w .
 
-lint: ## run gofmt, shellcheck, go vet, staticcheck and errorlint
+lint: ## run gofmt, shellcheck, go vet, staticcheck, errorlint and luacheck
 	bash .ci/run format build lint errorlint
+	REDISLOCK_REQUIRE_REDIS=1 go test -count=1 -run '^TestScriptsPassLuacheck$$' .
 
 test: ## test the library; server tests are skipped without redis-server
 	go test -count=1 ./...
