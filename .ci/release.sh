@@ -11,6 +11,8 @@ public_packages() {
 
 step_cross() {
 	for_each "$PLATFORMS" compile_for
+	# go vet also compiles the tests, where an untyped fence overflows a 32-bit int.
+	GOARCH=arm CGO_ENABLED=0 in_modules "$(published_modules)" go vet ./...
 }
 
 # compile_for OS/ARCH disables optimization to save time, since nothing runs the

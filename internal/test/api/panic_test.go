@@ -253,7 +253,7 @@ func TestReflectionBasedMockWorks(t *testing.T) {
 				lk := r.lockerOn(client)
 				lock, err := lk.TryAcquire(ctx, "a", time.Minute)
 				require.NoError(t, err)
-				require.EqualValues(t, 1700000000000000, lock.Fence())
+				require.Equal(t, int64(1700000000000000), lock.Fence())
 				require.ErrorContains(t, lock.Extend(ctx, time.Minute), "was not expected")
 				require.NoError(t, lock.Release(ctx))
 			})
