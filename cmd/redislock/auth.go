@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/url"
 	"time"
 )
@@ -12,7 +13,7 @@ import (
 const anyPassword = "nopass"
 
 // resolveCredentials completes the addresses that have no password.
-func (s *servers) resolveCredentials(ctx context.Context) {
+func (s *servers) resolveCredentials(ctx context.Context, retry retryFunc) {
 	fallback := cmp.Or(s.envPassword, anyPassword)
 	ambiguous := make(map[string][]address)
 	for _, a := range s.addresses {
@@ -26,9 +27,13 @@ func (s *servers) resolveCredentials(ctx context.Context) {
 	}
 	for word, addresses := range ambiguous {
 		credentials := url.UserPassword("", word)
-		if s.isUser(ctx, addresses, word, fallback) {
-			credentials = url.UserPassword(word, fallback)
-		}
+		_ = retry(ctx, func() error { // the next request reports an outage that lasts
+			isUser, err := s.isUser(ctx, addresses, word, fallback)
+			if isUser {
+				credentials = url.UserPassword(word, fallback)
+			}
+			return err
+		})
 		for _, a := range addresses {
 			a.url.User = credentials
 		}
@@ -37,8 +42,8 @@ func (s *servers) resolveCredentials(ctx context.Context) {
 
 // isUser reports whether the word in redis://word@host names a user who can log
 // in with password. Otherwise it is itself a password, as it is for redis-cli.
-// The first server to answer decides.
-func (s *servers) isUser(ctx context.Context, addresses []address, word, password string) bool {
+// The first server to answer decides. It is an error if none does.
+func (s *servers) isUser(ctx context.Context, addresses []address, word, password string) (_ bool, err error) {
 	const timeout = 2 * time.Second
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -61,9 +66,11 @@ func (s *servers) isUser(ctx context.Context, addresses []address, word, passwor
 		}()
 	}
 	for range addresses {
-		if r := <-results; r.err == nil {
-			return r.isUser
+		r := <-results
+		if r.err == nil {
+			return r.isUser, nil
 		}
+		err = r.err
 	}
-	return false
+	return false, fmt.Errorf("no answer from %s: %w", s, err)
 }

@@ -134,7 +134,7 @@ func flagNames(set *flag.FlagSet) (names []string) {
 func (o *options) takenNames() (names []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	locker, err := o.servers.connect(ctx, defaultTTL)
+	locker, err := o.servers.connect(ctx, defaultTTL, noRetry)
 	if err != nil {
 		return nil
 	}

@@ -59,7 +59,11 @@ func (r *runner) checkNesting(ctx context.Context) error {
 	}
 	for _, name := range r.names {
 		for _, owner := range owners[digest(r.servers.prefix+name)] {
-			info, err := r.locker.Inspect(ctx, name)
+			var info redislock.Info
+			err := r.outlastOutage(ctx, func() (err error) {
+				info, err = r.locker.Inspect(ctx, name)
+				return err
+			})
 			if err != nil {
 				return r.servers.explain(err)
 			}

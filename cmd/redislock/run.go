@@ -27,6 +27,7 @@ type runner struct {
 	*options
 	names      []string
 	tick       time.Time // zero without -once
+	startBy    time.Time // the end of -wait; zero unless a run with -once may wait
 	command    *exec.Cmd
 	locker     *redislock.Locker
 	supervisor *job.Supervisor
@@ -34,6 +35,7 @@ type runner struct {
 
 	renewed        chan struct{} // signaled after each renewal
 	renewalFailing atomic.Bool   // the last renewal failed
+	outageReported bool          // outlastOutage has printed its notice
 	aborted        bool          // the job was ended for lack of a lock, with a notice
 	ctrlC          bool          // the whole process group received SIGINT
 }
@@ -46,6 +48,9 @@ func run(o *options, args arguments) error {
 	r := &runner{options: o, names: args.positional, renewed: make(chan struct{}, 1)}
 	if o.once.given {
 		r.tick = tickAt(time.Now(), o.once.value)
+		if o.wait.given && !o.try {
+			r.startBy = time.Now().Add(o.wait.value)
+		}
 	}
 	if r.command, err = lookPath(line); err != nil {
 		return err
@@ -120,7 +125,7 @@ func defaultMetadata(command *exec.Cmd) string {
 func (r *runner) run() (err error) {
 	interrupted, stopSignals := r.interruptible()
 	defer stopSignals()
-	r.locker, err = r.servers.connect(interrupted, r.ttl.value,
+	r.locker, err = r.servers.connect(interrupted, r.ttl.value, r.outlastOutage,
 		redislock.WithObserver(r.observe), redislock.WithLogger(slog.New(noticeHandler{r})))
 	if err == nil {
 		err = r.checkNesting(interrupted)
@@ -150,6 +155,9 @@ func (r *runner) run() (err error) {
 		return errors.As(result, &exit) && exit.status == statusOK && !r.aborted
 	})
 	stopWaiting()
+	if errors.Is(err, errAbandoned) {
+		return withStatus(statusOK, err)
+	}
 	r.servers.drain(r.locker)
 
 	switch {
@@ -194,6 +202,8 @@ func (r *runner) acquireOptions() []redislock.AcquireOption {
 	switch {
 	case r.try:
 		opts = append(opts, redislock.WithWait(0))
+	case !r.startBy.IsZero():
+		opts = append(opts, redislock.WithWait(max(time.Until(r.startBy), 0)))
 	case r.wait.given:
 		opts = append(opts, redislock.WithWait(r.wait.value))
 	}

@@ -40,16 +40,16 @@ func (s *servers) String() string {
 
 // locker returns a Locker for a subcommand that holds no lock.
 func (s *servers) locker() (*redislock.Locker, error) {
-	return s.connect(context.Background(), defaultTTL)
+	return s.connect(context.Background(), defaultTTL, noRetry)
 }
 
 // connect returns a Locker for leases of ttl.
-func (s *servers) connect(ctx context.Context, ttl time.Duration, opts ...redislock.Option) (*redislock.Locker, error) {
+func (s *servers) connect(ctx context.Context, ttl time.Duration, retry retryFunc, opts ...redislock.Option) (*redislock.Locker, error) {
 	if err := s.configure(os.Getenv("REDIS_URL")); err != nil {
 		return nil, err
 	}
 	s.envPassword = cmp.Or(os.Getenv("REDISCLI_AUTH"), os.Getenv("VALKEYCLI_AUTH"))
-	s.resolveCredentials(ctx)
+	s.resolveCredentials(ctx, retry)
 	clients, err := s.clients()
 	if err != nil {
 		return nil, err

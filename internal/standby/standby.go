@@ -1,6 +1,7 @@
-// Package standby holds what packages leader and schedule share. Their hosts
-// compete for one lock for the life of the process, so they must decide which
-// failures to outlast, and report those without flooding the log.
+// Package standby holds what packages leader and schedule share with each other
+// and with "redislock run -once". Their hosts compete for one lock for the life
+// of the process, so they must decide which failures to outlast, and report
+// those without flooding the log.
 package standby
 
 import (
@@ -53,7 +54,10 @@ func (h *Host) Served() { h.authenticated, h.failing = true, false }
 // Failed records that a request failed with err. It returns err if waiting
 // cannot fix that. Otherwise it logs warning, once for each series of failures.
 func (h *Host) Failed(err error, warning string) error {
-	if h.isPermanent(err) {
+	// Redis restarts, and its ACL user is created a moment later. If every host
+	// gave up in between, none would be left.
+	mayReturn := h.authenticated && transport.IsRejected(err)
+	if IsPermanent(err) && !mayReturn {
 		return err
 	}
 	if !h.failing {
@@ -68,14 +72,11 @@ var callerErrors = []error{
 	redislock.ErrDeadlock, errors.ErrUnsupported,
 }
 
-func (h *Host) isPermanent(err error) bool {
-	if slices.ContainsFunc(callerErrors, func(target error) bool { return own.Is(err, target) }) {
-		return true
-	}
-	// Redis restarts, and its ACL user is created a moment later. If every host
-	// gave up in between, none would be left.
-	if h.authenticated && transport.IsRejected(err) {
-		return false
-	}
-	return transport.Classify(err).Has(transport.Permanent)
+// IsPermanent reports whether err means that an argument or the setup is wrong.
+// That includes rejected credentials.
+//
+// Keep its signature: a released command may be built with a newer library.
+func IsPermanent(err error) bool {
+	return slices.ContainsFunc(callerErrors, func(target error) bool { return own.Is(err, target) }) ||
+		transport.Classify(err).Has(transport.Permanent)
 }
