@@ -25,8 +25,8 @@
 //   - A name has at most one exclusive holder with a valid lease, and never an
 //     exclusive and a shared holder together.
 //   - A dead holder loses its lock at most one TTL after its last renewal.
-//   - Only the holder's token releases or extends a lock. One atomic script
-//     compares the token and changes the key.
+//   - A holder whose lease has ended cannot release or extend its successor's
+//     lock. One atomic script compares the token and changes the key.
 //   - A holder's context ends before its lease can expire in Redis, even if
 //     Redis is unreachable.
 //   - The fencing tokens of a name only grow. That holds even if Redis loses its
@@ -39,9 +39,16 @@
 // No lock can stop a process that ignores its context or is paused past its
 // lease. The protected resource can reject its writes by checking [Lock.Fence].
 //
-// A lock does not survive data loss on its primary, as in a failover, an
-// eviction or a restart that loses recent writes. There can then be two holders
-// until the first one's next request. [Locker.Check] reports risky settings.
+// Redis can grant a held lock again after a failover, an eviction, a crash that
+// loses recent writes, or a clock jump. There are then two holders until the
+// first one finds its key gone. If nothing renews its lock, as after a plain
+// Acquire, it trusts the lock until the lease ends.
+//
+// In a network partition, the first holder may keep renewing on a primary that
+// has been replaced. There can then be two holders until the partition heals.
+//
+// [Locker.Check] reports some risky settings, but it sees neither persistence
+// nor clocks.
 //
 // Locks are not reentrant. Pass the [Lock] down instead.
 //
@@ -50,9 +57,11 @@
 // A Lock is the handle of one acquisition. Its token, a random UUID, is stored
 // at the key prefix + name, as SET NX PX would store it. Other libraries that
 // use this command on the same key exclude, and are excluded by, this one.
+// The token tells holders apart, but does not control access: [Locker.Inspect]
+// returns it to any caller.
 //
 // The fencing token, or fence, is unrelated to that token. It is a number that
-// grows with each acquisition of a name, and is not a secret.
+// grows with each acquisition of a name.
 //
 // The lease is the time for which Redis keeps the key. The holder counts it
 // from before the request was sent and subtracts a margin; see [Lock.Until].

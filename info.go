@@ -22,7 +22,7 @@ import (
 type Info struct {
 	Name     string        // without the prefix
 	Held     bool          // the name is taken, by this library or another
-	Token    string        // the exclusive holder's secret token, if any; clear it before logging or encoding an Info
+	Token    string        // the exclusive holder's token, if any; it can release the lock, so clear it before logging or encoding an Info
 	Metadata string        // the holder's WithMetadata text
 	TTL      time.Duration // the remaining lease; -1 ns if the key has no expiry
 	Fence    int64         // the latest fencing token, even if the name is free; 0 if unknown
