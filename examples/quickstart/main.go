@@ -28,35 +28,38 @@ func main() {
 	var order row
 	var workers sync.WaitGroup
 	for _, name := range []string{"alice", "bob"} {
-		// Each worker simulates a process, with its own Locker. Every order
-		// leaves a fence record in Redis, so keep the retention short.
-		locker := redislock.New(client, redislock.WithFenceRetention(time.Minute))
+		locker := redislock.New(client) // each worker simulates a process, with its own Locker
 		workers.Go(func() {
 			err := locker.WithLock(ctx, "order:42", 30*time.Second, func(ctx context.Context, lock *redislock.Lock) error {
 				fmt.Println(name, "holds the lock, fence", lock.Fence())
 				defer fmt.Println(name, "gives it back")
 				select {
 				case <-time.After(time.Second): // the work
-					return order.write(name, lock.Fence())
+					return order.write(lock.Fence())
 				case <-ctx.Done(): // the lock was lost, or the program is shutting down
 					return context.Cause(ctx)
 				}
 			})
-			fmt.Println(name, "is done, error:", err)
+			if err != nil {
+				fmt.Println(name, "failed:", err)
+			}
 		})
 	}
 	workers.Wait()
 	if ctx.Err() != nil {
 		os.Exit(1) // both locks are released
 	}
-	fmt.Println("a write that comes too late:", order.write("paused worker", order.fence-1))
+	// A worker that was paused past its lease still has an older fence.
+	if err := order.write(order.fence - 1); err != nil {
+		fmt.Println("a paused worker's late write is rejected:", err)
+	}
 }
 
 type row struct{ fence int64 } // simulates a database row with an atomic fence check
 
-func (r *row) write(who string, fence int64) error {
+func (r *row) write(fence int64) error {
 	if fence < r.fence {
-		return fmt.Errorf("%s has fence %d, and %d has written", who, fence, r.fence)
+		return fmt.Errorf("fence %d is older than %d", fence, r.fence)
 	}
 	r.fence = fence
 	return nil

@@ -34,7 +34,8 @@ func TestWorkersTakeTurnsAndStaleWriteFails(t *testing.T) {
 	second, err := strconv.ParseInt(granted[1][2], 10, 64)
 	require.NoError(t, err)
 	require.Greater(t, second, first, "fences must increase")
-	require.Regexp(t, `(?m)^a write that comes too late: paused worker has fence \d+, and \d+ has written$`, string(out))
+	require.Regexp(t, `(?m)^a paused worker's late write is rejected: fence \d+ is older than `+granted[1][2]+`$`, string(out))
+	require.NotRegexp(t, `failed|<nil>`, string(out))
 }
 
 // A signal stops both the holder and the waiter.
@@ -59,8 +60,8 @@ func TestSignalStopsWorkers(t *testing.T) {
 			var exit *exec.ExitError
 			require.ErrorAs(t, program.Wait(), &exit)
 			require.Equal(t, 1, exit.ExitCode())
-			require.Regexp(t, `(?m)^(alice|bob) is done, error: (.* signal received|context canceled)$`, string(rest))
-			require.Regexp(t, `(?m)^(alice|bob) is done, error: redislock: acquire "lock:order:42": `, string(rest))
+			require.Regexp(t, `(?m)^(alice|bob) failed: (.* signal received|context canceled)$`, string(rest))
+			require.Regexp(t, `(?m)^(alice|bob) failed: redislock: acquire "lock:order:42": `, string(rest))
 		})
 	}
 }
