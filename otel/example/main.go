@@ -58,10 +58,7 @@ func run(ctx context.Context, out io.Writer) error {
 	if err := redisotel.InstrumentTracing(client, redisotel.WithDBStatement(false), redisotel.WithDialFilter(true)); err != nil {
 		return err
 	}
-	locker := redislock.New(client,
-		redislock.WithObserver(redislockotel.NewObserver()),
-		redislock.WithFenceRetention(time.Minute), // each order leaves a fence record
-	)
+	locker := redislock.New(client, redislock.WithObserver(redislockotel.NewObserver()))
 	work(ctx, locker, server)
 
 	printSpans(out, spans.GetSpans())
