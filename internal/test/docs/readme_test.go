@@ -3,6 +3,7 @@ package docs
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -75,10 +76,24 @@ func TestReadmeScheduledJob(t *testing.T) {
 
 func TestReadmeLeader(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
-		ctx, locker, done := t.Context(), r.Locker(), errors.New("done")
-		index := func(context.Context, int64) error { return done }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		locker, terms := r.Locker(), 0
+		index := func(ctx context.Context, _ int64) error {
+			if terms++; terms == 1 {
+				return errors.New("the database is away")
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}
 		err := leader.New(locker, "indexer", 15*time.Second).Run(ctx,
-			func(ctx context.Context, term int64) error { return index(ctx, term) })
-		require.Equal(t, done, err)
+			func(ctx context.Context, term int64) error {
+				if err := index(ctx, term); err != nil && ctx.Err() == nil {
+					slog.Error("indexing failed", "error", err)
+				}
+				return nil // step down, but stay in the election
+			})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, 2, terms, "the host leads again after a failure")
 	})
 }
