@@ -63,8 +63,8 @@ type Info struct {
 	// ACL does not cover shared locks sees a single "" for them.
 	//
 	// On a quorum, it has the shared holders that a majority reports, or that
-	// would have a majority with the servers that did not answer. A server's late
-	// vote can make a holder appear later than it came.
+	// would have a majority with the servers that did not answer. Their order
+	// is approximate.
 	HeldBy []string
 }
 
