@@ -74,9 +74,10 @@ var (
 	// than [MaxMetadata]. Nothing was sent to Redis.
 	ErrInvalidMetadata = errors.New("invalid metadata")
 
-	// ErrNotReplicated means that fewer replicas than [WithReplicas] requires
-	// acknowledged the lock in time, or that the server rejected WAIT. The lock
-	// has been released.
+	// ErrNotReplicated means that fewer replicas than [WithReplicas] or
+	// [WithStrictReplicas] requires acknowledged a request in time, or that the
+	// server rejected WAIT. An acquisition has released its lock. After Extend,
+	// the lock is still held; see [Lock.Until].
 	ErrNotReplicated = transport.ErrNotReplicated
 
 	// ErrInvalidName means that a name is empty, that its keys could collide

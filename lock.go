@@ -296,6 +296,9 @@ func canceled(parent context.Context, cause error) (context.Context, context.Can
 // returns within 50 ms of the end of ctx. After such a failure the lock keeps
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
+//
+// Under [WithStrictReplicas] it also waits for replicas. [ErrNotReplicated]
+// leaves the same lease as a failure in transit.
 func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	if l.isZero() {
 		return l.failed(opExtend, errNoLock)

@@ -138,14 +138,15 @@ func New(client Client, opts ...Option) *Locker {
 // uses them to detect two addresses of one server. A silent server is asked
 // again before its first vote. NewQuorum returns an error if a server is listed
 // twice or forbids INFO; if clients is empty or contains nil, a [redis.Ring] or
-// a [redis.ClusterClient], wrapped or not; and if [WithReplicas] is given.
+// a [redis.ClusterClient], wrapped or not; and if [WithReplicas] or
+// [WithStrictReplicas] is given.
 func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	if err := checkClients(clients); err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
 	}
 	o := newOptions(opts)
 	if o.replicas > 0 {
-		return nil, errors.New("redislock: NewQuorum: WithReplicas is for one primary; the servers of a quorum need no replicas")
+		return nil, errors.New("redislock: NewQuorum: WithReplicas and WithStrictReplicas are for one primary; the servers of a quorum need no replicas")
 	}
 	o.quorum = true
 	var subscribers []transport.Subscriber
@@ -249,6 +250,7 @@ type Finding struct {
 	//	polling      pushes do not work, so waiters poll and have no order
 	//	permission   a command that only some features need is refused
 	//	replica      the server accepts writes but is not the only primary
+	//	partition    a primary that is cut off and replaced would keep its holders
 	//	latency      a round trip takes over half of a quorum's node timeout
 	//	unavailable  a server of a quorum cannot grant locks
 	//	timeout      the timeouts of a Sentinel client can make it miss a failover

@@ -49,6 +49,7 @@ type options struct {
 	pollInterval   time.Duration
 	replicas       int
 	replicaTimeout time.Duration
+	strictReplicas bool // replicas acknowledge every lease, not only the first
 	quorum         bool
 	clustered      bool
 	nodeTimeout    time.Duration // 0 derives it from the TTL
@@ -170,20 +171,45 @@ func WithPollInterval(d time.Duration) Option {
 //
 // A failover is then less likely to lose a lock, but it still can. A replica
 // that did not acknowledge may be promoted, and renewals and releases do not
-// wait for replicas.
+// wait for replicas. A holder that is cut off together with the old primary
+// keeps renewing there, while the new one grants the lock again. See
+// [WithStrictReplicas].
 //
 // Concurrent acquisitions may share a WAIT, and then succeed or fail together.
 // They never delay renewals or releases. An acquisition takes one more round
 // trip on a Cluster, or if a release has handed it the lock. WithReplicas
 // panics if n is negative or timeout is not positive.
 func WithReplicas(n int, timeout time.Duration) Option {
+	return withReplicas("WithReplicas", n, timeout, false)
+}
+
+// WithStrictReplicas is like [WithReplicas], but every lease counts only once n
+// replicas have acknowledged it. That adds renewals, Extend and Resume, which
+// otherwise fail with [ErrNotReplicated]. The lock then keeps its acknowledged
+// lease, unless the request may have shortened it, and a watchdog tries again
+// until that lease ends. A release never waits for replicas.
+//
+// A failover gives no second holder if the promoted replica has acknowledged
+// the holder's lease, the servers' clocks agree, and no server loses its data.
+// That is certain only if n counts every replica that can be promoted. The price
+// is that with fewer than n replicas, nothing is granted and held locks run out.
+//
+// Keep timeout well above the replicas' usual delay, and below a third of the
+// TTL and the client's ReadTimeout. Of this option and WithReplicas, the later
+// one counts. An n of 0 turns both off.
+func WithStrictReplicas(n int, timeout time.Duration) Option {
+	return withReplicas("WithStrictReplicas", n, timeout, true)
+}
+
+func withReplicas(option string, n int, timeout time.Duration, strict bool) Option {
 	if n < 0 {
-		panic(fmt.Sprintf("redislock: WithReplicas(%d): must not be negative", n))
+		panic(fmt.Sprintf("redislock: %s(%d): must not be negative", option, n))
 	}
-	mustBePositive("WithReplicas", timeout)
+	mustBePositive(option, timeout)
 	return func(o *options) {
 		o.replicas, o.replicaTimeout = n, min(timeout, protocol.MaxLease)
-		o.bare = o.bare.note("WithReplicas", timeout)
+		o.strictReplicas = strict && n > 0
+		o.bare = o.bare.note(option, timeout)
 	}
 }
 
@@ -400,6 +426,7 @@ func checkTTL(ttl time.Duration) error {
 func (o *options) config() *protocol.Config {
 	return &protocol.Config{
 		Scripts: scripts, Prefix: o.prefix, FenceRetention: o.fenceRetention,
-		QueueLifetime: max(minQueueLifetime, min(o.pollInterval, protocol.MaxLease/3)*3),
+		QueueLifetime:  max(minQueueLifetime, min(o.pollInterval, protocol.MaxLease/3)*3),
+		StrictReplicas: o.strictReplicas,
 	}
 }

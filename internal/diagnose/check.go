@@ -22,6 +22,7 @@ const (
 	codePolling     = "polling"
 	codePermission  = "permission"
 	codeReplica     = "replica"
+	codePartition   = "partition"
 	codeLatency     = "latency"
 	codeTimeout     = "timeout"
 	codeUnavailable = "unavailable"
@@ -144,7 +145,7 @@ func (c *check) checkLock(ctx context.Context) error {
 		return err
 	}
 	extend := protocol.ExtendArgs{Token: spec.Token, TTL: spec.TTL}
-	if r, err := send(ctx, c, extend.Request(&cfg, replyTimeout, &c.keys), protocol.ParseExtend); err != nil || !r.Held {
+	if r, err := send(ctx, c, extend.Request(&cfg, replyTimeout+replication, &c.keys), protocol.ParseExtend); err != nil || !r.Held {
 		return cmp.Or(err, errVanished)
 	}
 	// A retried release finds nothing, so only an error counts.

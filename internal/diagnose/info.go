@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 )
 
@@ -28,6 +29,16 @@ func (i info) evictionPolicy() (policy string, evicts bool) {
 
 // standalone reports whether the server is known not to be part of a cluster.
 func (i info) standalone() bool { return i["cluster_enabled"] == "0" }
+
+// writesWhenCutOff reports whether the server is a primary that would go on
+// accepting writes after a partition has replaced it. A cluster node stops by
+// itself. A sole replica is left out, since either remedy would then stop all
+// locks after a failover.
+func (i info) writesWhenCutOff() bool {
+	replicas, _ := strconv.Atoi(i["connected_slaves"])
+	_, bounded := i["min_slaves_good_slaves"] // present only with min-replicas-to-write
+	return i["role"] == "master" && i["cluster_enabled"] != "1" && replicas >= 2 && !bounded
+}
 
 // readInfo calls INFO with args. Unlike CONFIG, that command is usually
 // available on managed services.
@@ -57,6 +68,10 @@ func (c *check) checkSettings(ctx context.Context) error {
 	}
 	if role := fields["role"]; role != "" && role != "master" {
 		c.report(codeReplica, "the server's role is %s, so another server can grant the same lock; connect to a sole primary", role)
+	}
+	if fields.writesWhenCutOff() && !c.d.isQuorum() && !c.d.Config.StrictReplicas {
+		c.report(codePartition, "if the primary is cut off from its %s replicas and one is promoted, a lock can have two holders "+
+			"until the partition heals; use WithStrictReplicas, or set min-replicas-to-write to bound the overlap", fields["connected_slaves"])
 	}
 	return nil
 }

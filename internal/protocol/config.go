@@ -12,6 +12,7 @@ type Config struct {
 	Prefix         string
 	FenceRetention time.Duration
 	QueueLifetime  time.Duration
+	StrictReplicas bool // replicas must acknowledge every lease, not only a grant
 
 	// TurnGrace is how long a node of a quorum waits for a waiter that it has
 	// woken. It is zero for a single Redis.

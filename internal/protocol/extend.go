@@ -44,7 +44,8 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	r := cfg.Scripts[script].Request(timeout, needed, args...)
 	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), fallback, true
 	r.Repeatable = a.Grow // any other could shorten the lease if it ran late
-	if a.From != "" {     // after a failover the old token would work again
+	// If a failover lost a swap, the old token would work again.
+	if cfg.StrictReplicas || a.From != "" {
 		r.Acknowledged = isHeld
 	}
 	return r

@@ -188,3 +188,28 @@ func TestServerVanishedLockNamesEvictionPolicyOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestServerCheckReportsPartitionRisk(t *testing.T) {
+	t.Parallel()
+	requireSound := func(lk *redislock.Locker) {
+		t.Helper()
+		findings, err := runCheck(t, lk)
+		require.NoError(t, err)
+		require.Empty(t, findings)
+	}
+	primary, _ := redisserver.StartReplicated(t, 2)
+	client := primary.Client(t)
+	for _, option := range []redislock.Option{nil, redislock.WithReplicas(2, patience), redislock.WithStrictReplicas(0, patience)} {
+		f := soleFinding(t, redislock.New(client, option), "partition")
+		assert.Regexp(t, "2 replicas.*WithStrictReplicas.*min-replicas-to-write", f.Message)
+	}
+	requireSound(redislock.New(client, redislock.WithStrictReplicas(2, patience)))
+
+	quorum, err := redislock.NewQuorum([]redislock.Client{client}, redislock.WithNodeTimeout(patience))
+	require.NoError(t, err)
+	requireSound(quorum)
+
+	primary.Do(t, "CONFIG", "SET", "min-replicas-to-write", "1")
+	requireSound(redislock.New(client))
+	requireSound(redislock.New(redisserver.StartCluster(t, 1, 2).Client(t)))
+}
