@@ -16,6 +16,7 @@ type subcommand struct {
 	summary     string // one line
 	description string // paragraphs; indented lines are printed verbatim
 	flags       []func(*options, *flag.FlagSet)
+	likeFlock   bool // it also takes the flags of flock
 	takesNames  bool // the arguments are lock names
 	minArgs     int
 	maxArgs     int // -1 for no limit
@@ -29,7 +30,7 @@ func subcommands() []subcommand {
 	return []subcommand{
 		{
 			name: "run", args: "NAME... -- COMMAND [ARG]...", summary: "run a command while holding locks", description: aboutRun,
-			flags: flags{(*options).runFlags}, takesNames: true, maxArgs: -1, run: run,
+			flags: flags{(*options).leaseFlags, (*options).runFlags}, likeFlock: true, takesNames: true, maxArgs: -1, run: run,
 		},
 		{
 			name: "ls", alias: "list", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,
@@ -87,16 +88,21 @@ func (c *subcommand) flagSet(o *options) *flag.FlagSet {
 	for _, define := range c.flags {
 		define(o, set)
 	}
+	if c.likeFlock {
+		o.flockFlags(set)
+	}
 	return set
 }
 
-// ownFlags returns the subcommand's flags without the global ones.
-func (c *subcommand) ownFlags() *flag.FlagSet {
-	set := flag.NewFlagSet(c.name, flag.ContinueOnError)
+// ownFlags returns the subcommand's flags in the groups that its help lists,
+// without the global ones and those of flock.
+func (c *subcommand) ownFlags() (groups []*flag.FlagSet) {
 	for _, define := range c.flags {
+		set := flag.NewFlagSet(c.name, flag.ContinueOnError)
 		define(&options{}, set)
+		groups = append(groups, set)
 	}
-	return set
+	return groups
 }
 
 func newFlagSet(o *options) *flag.FlagSet {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -114,6 +115,19 @@ func TestDocsIgnoredSIGPIPE(t *testing.T) {
 	require.Equal(t, "alive\n", p.stdout.String())
 }
 
+func TestHelpListsFlagsOfFlockAfterOurOwn(t *testing.T) {
+	t.Parallel()
+	own, rest, _ := strings.Cut(invoke(t, "", "help", "run").stdout.String(), "The flags of flock")
+	require.Regexp(t, `(?s)Flags:\n\n  -try\n.*  -ttl .*  -wait .*  -grace `, own)
+	flags := flag.NewFlagSet("flock", flag.ContinueOnError)
+	newOptions().flockFlags(flags)
+	for _, name := range flagNames(flags) {
+		require.NotRegexp(t, `\n  `+name+`\s`, own)
+		require.Regexp(t, `(\n |,) -?`+name+`[, ]`, rest)
+	}
+	require.Contains(t, invoke(t, "", "help", "-man").stdout.String(), roff(aboutFlock))
+}
+
 func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
 	t.Parallel()
 	all, manual := invoke(t, "", "help").stdout.String(), invoke(t, "", "help", "-man").stdout.String()
@@ -123,9 +137,11 @@ func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
 		own := invoke(t, "", c.name, "-h")
 		require.Zero(t, own.wait())
 		require.Equal(t, own.stdout.String(), invoke(t, "", "help", c.name).stdout.String())
-		for _, name := range flagNames(c.ownFlags()) {
-			require.Contains(t, own.stdout.String(), "\n  "+name)
-			require.Contains(t, manual, "\n.B "+roffLine(name))
+		for _, group := range c.ownFlags() {
+			for _, name := range flagNames(group) {
+				require.Contains(t, own.stdout.String(), "\n  "+name)
+				require.Contains(t, manual, "\n.B "+roffLine(name))
+			}
 		}
 	}
 	for _, name := range flagNames(globalFlags()) {

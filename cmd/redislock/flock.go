@@ -10,19 +10,20 @@ import (
 )
 
 // flockFlags defines the flags of flock(1) that run does not have anyway.
+// aboutFlock describes them.
 func (o *options) flockFlags(flags *flag.FlagSet) {
-	flags.BoolVar(&o.try, "n", false, "same as -try, but overrides -w")
-	flags.Var(&o.wait, "w", "same as -wait `SECONDS`")
-	flags.BoolFunc("s", "same as -shared", o.setShared)
-	flags.BoolFunc("x", "take exclusive locks (the default); overrides an earlier -shared or -limit", func(text string) error {
+	flags.BoolVar(&o.try, "n", false, "")
+	flags.Var(&o.wait, "w", "")
+	flags.BoolFunc("s", "", o.setShared)
+	flags.BoolFunc("x", "", func(text string) error {
 		exclusive, err := strconv.ParseBool(text)
 		if exclusive {
 			o.shared, o.limit = false, 0
 		}
 		return err
 	})
-	flags.StringVar(&o.shellLine, "c", "", "run `LINE` with $SHELL -c instead of a command after --; takes one name")
-	flags.Func("E", "exit with `STATUS` instead of 75 if a name is taken; with 0, print nothing", func(text string) error {
+	flags.StringVar(&o.shellLine, "c", "", "")
+	flags.Func("E", "", func(text string) error {
 		status, err := strconv.ParseUint(text, 10, 8)
 		if err != nil {
 			return errors.New("a status is a number from 0 to 255")
@@ -31,12 +32,7 @@ func (o *options) flockFlags(flags *flag.FlagSet) {
 		return nil
 	})
 	for alias, name := range flockAliases {
-		f := flags.Lookup(name)
-		usage := "same as -" + name
-		if value, _ := flag.UnquoteUsage(f); value != "" {
-			usage += " `" + value + "`"
-		}
-		flags.Var(f.Value, alias, usage+"; takes one name")
+		flags.Var(flags.Lookup(name).Value, alias, "")
 	}
 }
 

@@ -29,21 +29,19 @@ command exits. It renews the lease in the background.
 While run waits, it outlasts an outage of Redis, and reports it. It exits with
 69 once its credentials have been rejected for as long as -ttl.
 
-With -once, machines share a crontab line. The tick is the start of run, rounded
-down to the period, and the command gets it as LOCK_TICK. Status 0 under a valid
-lock completes the tick, and every other run of that tick then exits with 0.
-After a failure, a run that waits takes the tick over. Use 1m for every crontab
-line, however rarely it runs.
+With -once, machines share a crontab line. The name identifies the job: two jobs
+under one name complete each other's ticks. The tick is the start of run,
+rounded down to the period, and the command gets it as LOCK_TICK. Status 0 under
+a valid lock completes the tick, and every other run of that tick then exits
+with 0. After a failure, a run that waits takes the tick over.
+
+Use -once 1m for every crontab line, however rarely it runs. Add a -wait that is
+shorter than the time between runs. Until that limit, run then also outlasts an
+outage that is there from the start.
 
   0 3 * * *  redislock run -once 1m -wait 2h report -- timeout 1h /srv/report
 
 A duration is a number of seconds, or has units: 0.5, 500ms, 1h30m, 1d.
-
-flock's flags -n, -w, -s, -x, -e, -E and -c work too, as do their long forms and
-bundles such as -en. Unlike flock, run needs -- before the command, and takes
-every word before it as a name.
-
-  redislock run --nonblock -E 0 import -- ./import.sh
 
 The command's environment has LOCK_NAME, LOCK_FENCE and LOCK_TOKEN, with one
 line for each name in the order given. Keep the token secret: it is enough to
@@ -54,6 +52,18 @@ descendants get SIGTERM, and then SIGKILL after the grace period or before the
 lease ends, whichever comes first. This also happens if redislock is killed or
 stays stopped, as after Ctrl-Z. Processes that call setsid, or that the command
 leaves in the background when it exits normally, run on without the lock.`
+
+	aboutFlock = `The flags of flock work too, also in bundles such as -en:
+
+  -n, --nb, --nonblock, --nonblocking  like -try, but overrides -w
+  -w, --timeout SECONDS                same as -wait
+  -s                                   same as -shared
+  -x, -e, --exclusive                  undo an earlier -shared or -limit
+  -E, --conflict-exit-code STATUS      replace status 75; 0 is silent
+  -c, --command LINE                   run LINE with $SHELL -c
+
+Unlike flock, run needs -- before a command, and takes every word before it as a
+name. -e, -c and these long forms allow only one name.`
 
 	aboutExit = `run exits with the status of the command, or with:
 
@@ -149,9 +159,14 @@ func (c *subcommand) help(w io.Writer) error {
 	if c.description != "" {
 		fmt.Fprintf(w, "\n%s\n", c.description)
 	}
-	if own := c.ownFlags(); hasFlags(own) {
+	if len(c.flags) > 0 {
 		fmt.Fprint(w, "\nFlags:\n\n")
-		printFlags(w, own)
+	}
+	for _, group := range c.ownFlags() {
+		printFlags(w, group)
+	}
+	if c.likeFlock {
+		fmt.Fprintf(w, "\n%s\n", aboutFlock)
 	}
 	_, err := fmt.Fprint(w, "\nGlobal flags: redislock help\n")
 	return err
@@ -159,7 +174,7 @@ func (c *subcommand) help(w io.Writer) error {
 
 func (c *subcommand) synopsis() string {
 	text := "redislock " + c.name
-	if hasFlags(c.ownFlags()) {
+	if len(c.flags) > 0 {
 		text += " [FLAG]..."
 	}
 	return strings.TrimSpace(text + " " + c.args)
@@ -172,11 +187,6 @@ func (c *subcommand) introduction() string {
 		text += " Alias: " + c.alias + "."
 	}
 	return text
-}
-
-func hasFlags(set *flag.FlagSet) (has bool) {
-	set.VisitAll(func(*flag.Flag) { has = true })
-	return has
 }
 
 func printFlags(w io.Writer, set *flag.FlagSet) {
@@ -195,7 +205,12 @@ func manual(w io.Writer) error {
 		if c.description != "" {
 			fmt.Fprint(w, ".PP\n", roff(c.description))
 		}
-		manualFlags(w, c.ownFlags())
+		for _, group := range c.ownFlags() {
+			manualFlags(w, group)
+		}
+		if c.likeFlock {
+			fmt.Fprint(w, ".PP\n", roff(aboutFlock))
+		}
 	}
 	_, err := fmt.Fprint(w, ".SH EXIT STATUS\n", roff(aboutExit), ".SH SEE ALSO\nflock(1)\n")
 	return err

@@ -52,18 +52,22 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 		"(default: 1s, or a sixth of -ttl if that is shorter)")
 }
 
-func (o *options) runFlags(flags *flag.FlagSet) {
+// leaseFlags defines the flags of run that most users need.
+func (o *options) leaseFlags(flags *flag.FlagSet) {
 	o.ttl = duration{value: defaultTTL, min: redislock.MinTTL}
-	o.grace = duration{value: defaultGrace}
-	o.takenStatus = statusTaken
 	flags.Var(&o.ttl, "ttl", "lease `DURATION`: how long the names stay taken if this machine dies.\n"+
 		"The lease is renewed each time a third of it has passed.")
 	flags.Var(&o.wait, "wait", "wait at most `DURATION` for names that are taken (default: no limit)")
 	flags.BoolVar(&o.try, "try", false, "do not wait")
+}
+
+func (o *options) runFlags(flags *flag.FlagSet) {
+	o.grace = duration{value: defaultGrace}
+	o.takenStatus = statusTaken
 	flags.Var(&o.minHold, "min-hold", "keep the names for at least `DURATION`, even if the command exits sooner")
 	o.once = duration{min: time.Second}
-	flags.Var(&o.once, "once", "complete the command once among all runs that start in the same `PERIOD`;\n"+
-		"use 1m in a crontab")
+	flags.Var(&o.once, "once", "complete the command once among all runs of this name that start in the\n"+
+		"same `PERIOD`; use 1m in a crontab")
 	flags.Var(&o.grace, "grace", "allow at most `DURATION` between SIGTERM and SIGKILL")
 	flags.StringVar(&o.metadata, "metadata", "", "describe the holder to others with `TEXT` (default: host/pid command)")
 	flags.BoolFunc("shared", "take shared (read) locks, which exclude only exclusive holders", o.setShared)
@@ -74,7 +78,6 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 		o.shared = true
 		return nil
 	})
-	o.flockFlags(flags)
 }
 
 // setShared parses -shared. Turning it off also drops an earlier -limit.

@@ -21,8 +21,8 @@ func TestLastModeFlagWins(t *testing.T) {
 		"-x=false":               {},
 	} {
 		o := newOptions()
-		flags := newFlagSet(o)
-		o.runFlags(flags)
+		run, _ := findSubcommand("run")
+		flags := run.flagSet(o)
 		require.NoError(t, flags.Parse(strings.Fields(line)))
 		require.Equal(t, want, mode{o.shared, o.limit}, line)
 	}
