@@ -29,6 +29,7 @@ func Example() {
 		fmt.Println("leading:", election.IsLeader(ctx) == nil)
 		shutDown()
 		<-ctx.Done() // work until the term ends
+		// An error would end Run. Log it instead, to stay in the election.
 		return nil
 	})
 	fmt.Println(err)

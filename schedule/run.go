@@ -19,6 +19,9 @@ import (
 // the call. It blocks until ctx ends, and then returns ctx.Err(). It returns
 // nil once s has no more ticks.
 //
+// name identifies the job: two jobs under one name complete each other's ticks.
+// To keep jobs from overlapping, take a common lock inside each.
+//
 // Each tick goes through [redislock.Locker.Once] with name, ttl and opts. ttl
 // is the time for which a crash can delay a takeover, and does not limit the
 // job. job gets the scheduled time, never a reading of the clock. Returning nil

@@ -69,19 +69,39 @@ func TestDocsCrontab(t *testing.T) {
 	t.Parallel()
 	dir, url := t.TempDir(), startMiniredis(t)
 	writeScript(t, dir, "logger", "#!/bin/sh\ncat")
-	jobs := regexp.MustCompile(`(?m)^(?:\S+ ){4}\S+ +(redislock .*)$`).FindAllStringSubmatch(docBlock(t, "REDIS_URL="), -1)
+	jobs := regexp.MustCompile(`(?m)^(?:\S+ ){4}\S+ +(REDIS_URL=.*)$`).FindAllStringSubmatch(docBlock(t, "REDIS_URL="), -1)
 	require.Len(t, jobs, 2)
 	for i, runs := range []int{1, 2} { // the first completes a tick
-		jobs[i][1] = strings.Replace(jobs[i][1], "-once 1m", oneTick, 1)
+		jobs[i][1] = strings.NewReplacer("-once 1m", oneTick, "redis://redis.example.com", url, "/usr/local/bin/redislock", program()).Replace(jobs[i][1])
+		require.Contains(t, jobs[i][1], url)
 		ran := 0
 		for range 2 {
 			job := exec.Command("sh", "-c", regexp.MustCompile(`/srv/\w+`).ReplaceAllString(jobs[i][1], "echo run"))
-			job.Env = environmentWithPath(url, dir)
+			job.Env = environmentWithPath(deadAddress(t), dir) // the line has its own address
 			output, err := job.CombinedOutput()
 			require.NoError(t, err)
 			ran += strings.Count(string(output), "run\n")
 		}
 		require.Equal(t, runs, ran, jobs[i][1])
+	}
+}
+
+func TestDocsTwoJobsKeptApart(t *testing.T) {
+	t.Parallel()
+	url := startMiniredis(t)
+	job := writeScript(t, t.TempDir(), "job", "#!/bin/sh\necho $LOCK_TICK; cat")
+	lines := strings.Split(strings.NewReplacer("-once 1m", oneTick, "/srv/backup", job, "/srv/sync", job).Replace(docBlock(t, "/srv/backup")), "\n")
+	first := startShell(t, url, "", lines[0])
+	first.waitFor(&first.stdout, epoch)
+	second := startShell(t, url, "", lines[1])
+	waitForQueue(t, url, "db")
+	require.Empty(t, second.stdout.String())
+	for i, p := range []*process{first, second} {
+		require.Zero(t, p.wait(), "%s", &p.stderr)
+		require.Equal(t, epoch, p.stdout.String())
+		late := startShell(t, url, "", lines[i])
+		require.Zero(t, late.wait())
+		require.Empty(t, late.stdout.String())
 	}
 }
 

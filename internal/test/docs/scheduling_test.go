@@ -7,10 +7,13 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -21,14 +24,11 @@ import (
 
 // docs/scheduling.md quotes the functions below and those in examples/schedulers.
 
-func runExport(ctx context.Context, locker *redislock.Locker, host string, export func(ctx context.Context, from, to time.Time) error) error {
+func runExport(ctx context.Context, locker *redislock.Locker, host string, export func(ctx context.Context, upTo time.Time) error) error {
 	daily := schedule.CatchUp(schedule.Every(24*time.Hour), 6*time.Hour)
 	job := func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
 		for attempt := 1; ; attempt++ {
-			from, err := locker.LastTick(ctx, "export") // the zero time at first
-			if err == nil {
-				err = export(ctx, from, tick)
-			}
+			err := export(ctx, tick)
 			if err == nil || attempt == 5 {
 				return err
 			}
@@ -71,9 +71,22 @@ func recovering(job Job) Job {
 	}
 }
 
+func exclusively(locker *redislock.Locker, job Job) Job {
+	return func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
+		return locker.WithLock(ctx, "db", 30*time.Second, func(ctx context.Context, db *redislock.Lock) error {
+			return job(ctx, tick, db)
+		})
+	}
+}
+
 func runIndexer(ctx context.Context, locker *redislock.Locker, host string, index func(ctx context.Context, term int64) error) error {
 	election := leader.New(locker, "indexer", 15*time.Second, redislock.WithMetadata(host))
-	return election.Run(ctx, index)
+	return election.Run(ctx, func(ctx context.Context, term int64) error {
+		if err := index(ctx, term); err != nil && ctx.Err() == nil {
+			slog.Error("stepping down", "error", err)
+		}
+		return nil
+	})
 }
 
 // The first day has a short fault, and the second fails for good.
@@ -82,11 +95,13 @@ func TestRecipeScheduledJob(t *testing.T) {
 		time.Sleep(5 * time.Hour)
 		began, spans := time.Now(), make(chan string, 10)
 		require.Error(t, checkExport(t.Context(), r.Locker()), "it has never run")
-		go runExport(t.Context(), r.Locker(), "host-1", func(_ context.Context, from, to time.Time) error {
+		var from time.Time // the position in the database
+		go runExport(t.Context(), r.Locker(), "host-1", func(_ context.Context, to time.Time) error {
 			if time.Since(began) < time.Second || to.UTC().Day() == 2 {
 				return errors.New("the database is away")
 			}
 			spans <- from.Format(time.DateOnly) + " " + to.UTC().Format(time.DateOnly)
+			from = to.UTC()
 			return nil
 		})
 		require.Equal(t, "0001-01-01 2000-01-01", <-spans)
@@ -103,7 +118,7 @@ func TestRecipeScheduledJob(t *testing.T) {
 func TestRecipeHungJobIsTakenOver(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		began, canceled := time.Now(), make(chan error, 1)
-		go runExport(t.Context(), r.Locker(), "host-1", func(ctx context.Context, _, _ time.Time) error {
+		go runExport(t.Context(), r.Locker(), "host-1", func(ctx context.Context, _ time.Time) error {
 			<-ctx.Done()
 			canceled <- context.Cause(ctx)
 			return ctx.Err()
@@ -115,7 +130,7 @@ func TestRecipeHungJobIsTakenOver(t *testing.T) {
 
 		ctx, stop := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer stop()
-		require.Equal(t, context.Canceled, runExport(ctx, redislock.New(r.Client()), "host-2", func(context.Context, time.Time, time.Time) error {
+		require.Equal(t, context.Canceled, runExport(ctx, redislock.New(r.Client()), "host-2", func(context.Context, time.Time) error {
 			require.WithinRange(t, time.Now(), began.Add(time.Hour), began.Add(time.Hour+31*time.Second))
 			stop()
 			return nil
@@ -146,7 +161,7 @@ func TestRecipeOncePerTick(t *testing.T) {
 			require.Equal(t, i%3 == 0, ran)
 
 			deployed, stop := context.WithTimeout(t.Context(), time.Hour)
-			_ = runExport(deployed, r.Locker(), "host-1", func(context.Context, time.Time, time.Time) error {
+			_ = runExport(deployed, r.Locker(), "host-1", func(context.Context, time.Time) error {
 				t.Error("the deploy has repeated the tick")
 				return nil
 			})
@@ -156,13 +171,46 @@ func TestRecipeOncePerTick(t *testing.T) {
 	})
 }
 
+func TestRecipeTwoJobsKeptApart(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, cancel := context.WithTimeout(t.Context(), 270*time.Second)
+		defer cancel()
+		var inside atomic.Int32
+		var jobs sync.WaitGroup
+		for name, minutes := range map[string]int{"sync": 1, "backup": 2} {
+			jobs.Go(func() {
+				locker, runs := redislock.New(r.Client()), 0
+				job := func(context.Context, time.Time, *redislock.Lock) error {
+					assert.EqualValues(t, 1, inside.Add(1), "the jobs overlap")
+					defer inside.Add(-1)
+					time.Sleep(time.Second)
+					runs++
+					return nil
+				}
+				_ = schedule.Run(ctx, locker, name, schedule.Every(time.Duration(minutes)*time.Minute), time.Minute, exclusively(locker, job))
+				assert.Equal(t, 4/minutes, runs, name)
+			})
+		}
+		jobs.Wait()
+	})
+}
+
+// The database is away during the first term.
 func TestRecipeLeader(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		r.Hold("indexer")
 		time.AfterFunc(time.Minute, func() { r.Free("indexer") })
-		began, done := time.Now(), errors.New("done")
-		require.Equal(t, done, runIndexer(t.Context(), r.Locker(), "host-1", func(context.Context, int64) error { return done }))
-		require.Equal(t, time.Minute, time.Since(began))
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		began, terms := time.Now(), 0
+		require.Equal(t, context.Canceled, runIndexer(ctx, r.Locker(), "host-1", func(context.Context, int64) error {
+			if terms++; terms == 1 {
+				require.Equal(t, time.Minute, time.Since(began))
+				return errors.New("the database is away")
+			}
+			stop()
+			return nil
+		}))
 		synctest.Wait() // the term can end before Free has returned
 	})
 }
