@@ -50,6 +50,7 @@ var inFlags = strings.NewReplacer(
 	", so use redis.NewFailoverClient", "",
 	"redislock: NewQuorum: ", "",
 	"WithLimit on a quorum", "-limit on a quorum",
+	"use WithStrictReplicas", "use -replicas",
 	"set WithNodeTimeout", "set -node-timeout",
 	"with WithNodeTimeout", "with -node-timeout",
 	compareMasterName, "compare -sentinel with",
@@ -109,7 +110,7 @@ func (s *servers) advise(err error) error {
 		return errors.New("another program uses this key: choose another name or -prefix")
 	case hasReply(err, outOfMemory):
 		return errors.New("the server is full: free memory there, or raise its maxmemory")
-	case strings.Contains(err.Error(), compareMasterName):
+	case strings.Contains(err.Error(), compareMasterName), errors.Is(err, redislock.ErrNotReplicated):
 		return nil
 	}
 	var silent []string

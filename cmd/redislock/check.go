@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+
+	"github.com/redislock/redislock"
 )
 
 // A findingJSON is a finding as -json prints it.
@@ -14,6 +17,10 @@ type findingJSON struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
+
+// failsCheck exempts the risk of a partition, which many deployments accept in
+// order to stay available.
+func failsCheck(f redislock.Finding) bool { return f.Code != "partition" }
 
 // check prints the risks of the deployment, even if locks do not work on it.
 func check(o *options, _ arguments) error {
@@ -49,7 +56,7 @@ func check(o *options, _ arguments) error {
 	switch {
 	case err != nil:
 		return withStatus(statusNoRedis, errors.New(maskPrefix(o.servers.explain(err).Error())))
-	case len(findings) > 0:
+	case slices.ContainsFunc(findings, failsCheck):
 		return withStatus(statusFindings, nil)
 	}
 	return nil

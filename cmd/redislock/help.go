@@ -110,8 +110,8 @@ needs -yes without a terminal. The status is 1 if the name is free.`
 
 	aboutCheck = `check tries the lock operations on a scratch name and reads the settings of the
 servers. The status is 0 without findings, 1 with findings, and 69 if locks do
-not work. With -json the output is an array of objects with server, code and
-message.`
+not work. The finding "partition" alone leaves it at 0. With -json the output is
+an array of objects with server, code and message.`
 
 	aboutCompletion = `For bash, in ~/.bashrc:
 

@@ -48,6 +48,8 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 	flags.StringVar(&c.caFile, "cacert", c.caFile, "verify the servers with the CA certificates in this PEM `FILE`")
 	flags.StringVar(&c.certFile, "cert", c.certFile, "present the client certificate in this PEM `FILE`")
 	flags.StringVar(&c.keyFile, "key", c.keyFile, "read the private key for -cert from `FILE` (default: the -cert file)")
+	flags.Func("replicas", "count a lease only once `N` replicas have acknowledged it; with fewer,\n"+
+		"nothing is granted and held locks run out. For run and check; not on a quorum.", s.setReplicas)
 	flags.Var(&s.nodeTimeout, "node-timeout", "wait at most `DURATION` for each server of a quorum\n"+
 		"(default: 1s, or a sixth of -ttl if that is shorter)")
 }

@@ -24,6 +24,7 @@ type servers struct {
 	prefix       string
 	certificates certificates
 	nodeTimeout  duration
+	replicas     int
 
 	envPassword string    // the value of REDISCLI_AUTH or VALKEYCLI_AUTH
 	addresses   []address // set by configure
@@ -59,6 +60,7 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, retry retryFun
 	nodeTimeout := cmp.Or(s.nodeTimeout.value, min(max(ttl/6, 5*time.Millisecond), time.Second))
 	opts = append([]redislock.Option{
 		redislock.WithPrefix(s.prefix), redislock.WithNodeTimeout(nodeTimeout),
+		redislock.WithStrictReplicas(s.replicas, replicaTimeout(clients[0], ttl)),
 		redislock.WithLogger(nil), // the command words its own messages
 	}, opts...)
 	var locker *redislock.Locker
@@ -91,6 +93,8 @@ func (s *servers) configure(variable string) (err error) {
 		err = s.configureCluster()
 	case s.sentinel != "":
 		err = s.configureSentinel()
+	case s.replicas > 0 && len(s.addresses) > 1:
+		err = usageErrorf("-replicas is not for a quorum; several addresses form one unless -cluster or -sentinel is given")
 	default:
 		_, err = clientOptions(s.addresses, redis.ParseURL)
 	}
