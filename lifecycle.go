@@ -208,34 +208,6 @@ func (l *Lock) reportRelease(err error) {
 	}
 }
 
-// logLoss logs the loss of the lock once, however often it is detected. l.mu
-// must be held, so that a Release that learns of the loss finds the warning
-// queued and can wait for it.
-func (l *Lock) logLoss(message string, err error) {
-	if !l.lossLogged {
-		l.lossLogged = true
-		l.warnLocked(l.lk.log.Warn, message, err)
-	}
-}
-
-// mayBeIntended reports whether the program may have wanted the lock to end with
-// cause, as when it leaves a lock to expire in order to throttle something. l.mu
-// must be held.
-func (l *Lock) mayBeIntended(cause error) bool {
-	var loss *lossError
-	return l.unattended && l.release == nil && own.As(cause, &loss) && loss.routine
-}
-
-// logFoundLoss logs a loss that had seemed intended. A caller that extends the
-// lock has counted on it after all.
-func (l *Lock) logFoundLoss() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if cause := l.term.Err(); l.mayBeIntended(cause) {
-		l.logLoss("redislock: lock lost", cause)
-	}
-}
-
 // explainLoss looks for the cause if the key vanished within its lease.
 func (l *Lock) explainLoss() {
 	if !l.term.Expired() {

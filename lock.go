@@ -41,7 +41,7 @@ type Lock struct {
 	listed       bool // in Locker.handles
 	unattended   bool // neither renewed nor released by the library
 	lossLogged   bool
-	doubted      bool          // see warnOfDoubt
+	doubted      bool          // see inDoubt
 	minHold      time.Duration // counted from the grant
 	extending    chan struct{} // serializes Extend; allocated on demand
 	release      *release      // the latest release, or nil

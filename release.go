@@ -32,7 +32,8 @@ const releaseGrace = 25 * time.Millisecond
 // is on a busy name, Release also logs a warning.
 //
 // On a quorum, if one server shows another holder and the result depends on
-// servers that do not answer, Release fails with their errors.
+// servers that do not answer, Release logs that warning too. If that holder is
+// known to have come first, Release also fails with those servers' errors.
 //
 // The lock is released even if ctx has ended. Release then returns within 50
 // ms, if need be with an error that matches ctx.Err(), and continues in the
@@ -155,8 +156,8 @@ func (l *Lock) attemptRelease(ctx context.Context, unbatched bool) (stop bool, _
 	case reply.Found:
 		return true, nil
 	case l.freedByEarlierAttempt(reply):
-		if reply.Doubted || backend.TakenSince(reply, l.fence) {
-			l.warnOfDoubt()
+		if l.claim.Doubted() || backend.TakenSince(reply, l.fence) {
+			l.warnOfDoubt(l.unansweredErr)
 		}
 		return true, nil
 	}
@@ -231,23 +232,12 @@ func (l *Lock) freedByEarlierAttempt(reply protocol.ReleaseReply) bool {
 	return l.unanswered.inTime && !reply.Lost && !backend.TakenBefore(l.unanswered.at, reply, l.fence, l.spec.Keys.Shared)
 }
 
-// warnOfDoubt logs that a release has succeeded only for lack of evidence.
-//
-// A failover loses the lock and closes the connections. Over TLS, the release is
-// written to one of them and seems to lose its reply. On a busy name, the retry
-// then finds a holder that is too recent to prove anything.
-func (l *Lock) warnOfDoubt() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.doubted = true
-	l.logLoss("redislock: a retried release found that the name has had another holder; the work may have run twice", l.unansweredErr)
-}
-
-func (l *Lock) inDoubt() bool { return l.satisfies(func(l *Lock) bool { return l.doubted }) }
-
 // completeRelease records the result of r and wakes its callers. It runs
 // exactly once for each release, and does not block.
 func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
+	if err != nil && !own.Is(err, ErrNotHeld) && l.claim.Doubted() {
+		l.warnOfDoubt(err)
+	}
 	var siblings []*Lock
 	l.mu.Lock()
 	if l.ownerless { // the cleaner may take over, and it has no write hook
@@ -283,10 +273,16 @@ func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
 func (l *Lock) awaitRelease(ctx context.Context, r *release, budget *deadline.Budget) error {
 	if !budget.Wait(r.done) {
 		l.releaseSent() // it goes on in the background, even if nothing was sent yet
+		err := transport.NoReply(budget.Waited())
 		if ctx.Err() != nil {
-			return l.failed(opRelease, transport.ContextError(ctx))
+			err = transport.ContextError(ctx)
 		}
-		return l.failed(opRelease, transport.NoReply(budget.Waited()))
+		// The program may exit before the release ends. After a short wait,
+		// though, the replies that clear the lock may just be on their way.
+		if budget.Waited() >= finishGrace && l.claim.Doubted() {
+			l.warnOfDoubt(err)
+		}
+		return l.failed(opRelease, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

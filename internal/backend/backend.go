@@ -56,6 +56,11 @@ type Claim interface {
 	Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error)
 	Release(ctx context.Context, a ReleaseAttempt) (protocol.ReleaseReply, error)
 
+	// Doubted reports whether a node of a quorum has shown another holder to a
+	// release, and the replies so far cannot rule out that it had a majority
+	// before. It does not block.
+	Doubted() bool
+
 	// Adopt records that the lock was acquired elsewhere.
 	Adopt()
 	// Abandon ends the claim and leaves the lock for another process to resume.

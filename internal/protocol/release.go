@@ -76,7 +76,6 @@ type ReleaseReply struct {
 	Found   bool      // the token held the lock
 	Revoked bool      // the token's lock was revoked, and its marker kept the name
 	Lost    bool      // the backend knows that no earlier attempt found the token
-	Doubted bool      // a quorum cannot tell that, and one of its nodes shows another holder
 
 	// Repeated reports that an earlier request had begun the minimum hold.
 	Repeated bool

@@ -58,7 +58,7 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 	reply := protocol.ReleaseReply{Sent: op.began, Found: r.won(), Revoked: r.lost() && revoked}
 	if r.lost() && !revoked && len(attempts) > 1 {
 		v := c.review(op.wait, attempts)
-		reply.Lost, reply.Doubted, reply.Revoked = v.lost, v.doubted, v.revoked
+		reply.Lost, reply.Revoked = v.lost, v.revoked
 		if v.open && a.InDoubt {
 			r.count(op.wait, r.complete) // so that the error names the silent nodes
 			err = undecided(ctx, r)
@@ -78,89 +78,6 @@ func (c *claim) recordRelease(r *round) [][]*transport.Call {
 	defer c.mu.Unlock()
 	c.releases = append(c.releases, calls)
 	return c.releases
-}
-
-// A verdict is what the attempts to release show about the lock.
-type verdict struct {
-	lost    bool // no attempt can have found the token on a majority
-	open    bool // a node shows another holder, and the silent ones would decide
-	doubted bool // a node shows another holder, who may have come after the release
-	revoked bool
-}
-
-// review judges a release whose last attempt found nothing on a majority. A
-// retry finds nothing whether the lock was lost or already released, so the
-// earlier replies count too. It waits for them past the node timeout, until the
-// client gives up.
-func (c *claim) review(ctx context.Context, attempts [][]*transport.Call) verdict {
-	q := c.quorum
-	finished := make(chan int, len(attempts)*len(q.nodes))
-	for _, calls := range attempts {
-		for i, call := range calls {
-			call.WhenDone(func() { finished <- i })
-		}
-	}
-	done := make([]int, len(q.nodes)) // finished calls, by node
-	var absent, freed int
-	var taken, doubted, revoked bool
-	for range cap(finished) {
-		var i int
-		select {
-		case i = <-finished:
-		case <-ctx.Done():
-			return verdict{open: true}
-		}
-		if done[i]++; done[i] < len(attempts) {
-			continue
-		}
-		t := c.testimonyOf(i, attempts)
-		taken, revoked = taken || t.taken, revoked || t.revoked
-		doubted = doubted || t.takenSince && t.mayHaveFreed && !t.found
-		switch {
-		case t.taken || !t.mayHaveFreed:
-			absent++
-		case t.answered:
-			freed++
-		}
-		if absent > q.minority() {
-			return verdict{lost: true, revoked: revoked}
-		}
-		if freed >= q.majority() {
-			return verdict{doubted: doubted}
-		}
-	}
-	// Another holder has a majority too, so one of the nodes that answered would
-	// show it. If none does, the silent ones get the benefit of the doubt.
-	return verdict{open: taken, doubted: doubted}
-}
-
-// A testimony sums up one node's replies to the attempts to release.
-type testimony struct {
-	answered     bool
-	found        bool // an attempt found the token
-	mayHaveFreed bool // an attempt or cleanup may have found the token
-	taken        bool // the name had another holder before the first attempt
-	takenSince   bool // it had one at any time
-	revoked      bool
-}
-
-// testimonyOf reads the calls to node i, which must have finished.
-func (c *claim) testimonyOf(i int, attempts [][]*transport.Call) (t testimony) {
-	c.mu.Lock()
-	fence := max(c.fence, c.states[i].LastGrant) // a late vote mints a later fence
-	c.mu.Unlock()
-	first := attempts[0][i]
-	t.mayHaveFreed = first.Err != nil // then cleanup has started
-	for _, calls := range attempts {
-		reply, err := protocol.ParseRelease(calls[i].Reply)
-		err = cmp.Or(calls[i].Err, err)
-		t.answered = t.answered || err == nil
-		t.mayHaveFreed = t.mayHaveFreed || reply.Found || transport.MaybeExecuted(err) || calls[i].Repeated()
-		t.taken = t.taken || backend.TakenBefore(first.Sent, reply, fence, c.Keys.Shared)
-		t.found, t.takenSince = t.found || reply.Found, t.takenSince || backend.TakenSince(reply, fence)
-		t.revoked = t.revoked || reply.Revoked
-	}
-	return t
 }
 
 // vacate closes the claim and sends its release.
