@@ -87,7 +87,9 @@ func (lk *Locker) acquireAll(ctx context.Context, names []string, ttl time.Durat
 		return nil, err
 	}
 	locks := make([]*Lock, len(names))
+	log := newSetLog(lk.log, len(names))
 	for i, e := range s.entries {
+		e.lock.logLossTo(log)
 		e.lock.activate(opts, time.Since(e.grantedAt))
 		locks[i] = e.lock
 	}

@@ -35,11 +35,13 @@ type Lock struct {
 
 	mu           sync.Mutex
 	state        state
-	inPartialSet bool // the lock belongs to a set that is still being acquired
-	runsFn       bool // WithLock will release it; see endRevoked
-	ownerless    bool // nobody is left to repeat a failed release
-	listed       bool // in Locker.handles
-	unattended   bool // neither renewed nor released by the library
+	inPartialSet bool    // the lock belongs to a set that is still being acquired
+	runsFn       bool    // WithLock will release it; see endRevoked
+	ownerless    bool    // nobody is left to repeat a failed release
+	listed       bool    // in Locker.handles
+	unattended   bool    // neither renewed nor released by the library
+	overran      bool    // the lease had ended before the first release
+	setLog       *setLog // limits the warnings of a set; may be nil
 	lossLogged   bool
 	doubted      bool          // see inDoubt
 	minHold      time.Duration // counted from the grant

@@ -291,6 +291,9 @@ func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {
 // Redis. If ctx ends first, it returns an error that matches ctx.Err(). Drain
 // closes nothing and releases no held lock.
 //
+// That work may find a lost lock, so Drain then gives the observer and the logger
+// up to 250 ms each to catch up.
+//
 // Call it during shutdown, after the last lock call has returned and before
 // closing the client. A canceled call returns within 50 ms, which may be too
 // soon for a distant or slow Redis, and a quorum release returns before the
@@ -308,6 +311,10 @@ func (lk *Locker) Drain(ctx context.Context) error {
 	if err == nil {
 		err = lk.backend.Drain(ctx)
 	}
+	if o := lk.opts.observer; o != nil {
+		o.Wait(ctx)
+	}
+	lk.log.Wait(ctx)
 	if err != nil {
 		return &Error{Op: opDrain, Key: lk.opts.prefix, Err: transport.ContextError(ctx)}
 	}

@@ -1,6 +1,9 @@
 package redislock
 
 import (
+	"sync"
+
+	"github.com/redislock/redislock/internal/dispatch"
 	"github.com/redislock/redislock/internal/own"
 )
 
@@ -8,10 +11,15 @@ import (
 // must be held, so that a Release that learns of the loss finds the warning
 // queued and can wait for it.
 func (l *Lock) logLoss(message string, err error) {
-	if !l.lossLogged {
-		l.lossLogged = true
-		l.warnLocked(l.lk.log.Warn, message, err)
+	if l.lossLogged {
+		return
 	}
+	l.lossLogged = true
+	warn := l.lk.log.Warn
+	if l.setLog != nil {
+		warn = l.setLog.warn
+	}
+	l.warnLocked(warn, message, err)
 }
 
 // mayBeIntended reports whether the program may have wanted the lock to end with
@@ -45,5 +53,52 @@ func (l *Lock) warnOfDoubt(err error) {
 	l.logLoss("redislock: a retried release found that the name has had another holder; the work may have run twice", err)
 }
 
+// warnOfOverrun logs that the work has outlasted its lease, if it has. It is for
+// a release that got no answer, and so cannot tell whether the key was still there.
+func (l *Lock) warnOfOverrun() {
+	cause := l.expiryCause()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.overran {
+		l.doubted = true
+		l.logLoss("redislock: lock lost", l.failed(opHold, cause))
+	}
+}
+
 // inDoubt reports whether a release has a warning that its result does not imply.
 func (l *Lock) inDoubt() bool { return l.satisfies(func(l *Lock) bool { return l.doubted }) }
+
+// maxSetWarnings is how often a setLog repeats a message.
+const maxSetWarnings = 3
+
+// A setLog keeps the loss of a large set from flooding the default logger.
+type setLog struct {
+	log  *dispatch.Logger
+	size int
+
+	mu     sync.Mutex
+	counts map[string]int // by message
+}
+
+// newSetLog returns nil if every loss in a set of this size is to be logged.
+func newSetLog(log *dispatch.Logger, size int) *setLog {
+	if !log.IsDefault() || size <= maxSetWarnings {
+		return nil
+	}
+	return &setLog{log: log, size: size, counts: make(map[string]int)}
+}
+
+func (s *setLog) warn(message string, args ...any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts[message]++; s.counts[message] <= maxSetWarnings {
+		s.log.Warn(message, append(args, "set_size", s.size)...)
+	}
+}
+
+// logLossTo makes s limit the warnings of l.
+func (l *Lock) logLossTo(s *setLog) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setLog = s
+}

@@ -113,6 +113,9 @@ func (l *Lock) drop(ctx context.Context) {
 func (l *Lock) beginRelease() (r *release, begun bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.release == nil { // the work ends with the first release
+		l.overran = l.term.Expired()
+	}
 	if begun = l.move(onRelease, nil); begun {
 		// No handle can join these, because Resume now refuses the token.
 		l.siblings = append(l.siblings, l.lk.handles.Of(l.spec.Token.Text, l)...)
@@ -235,8 +238,11 @@ func (l *Lock) freedByEarlierAttempt(reply protocol.ReleaseReply) bool {
 // completeRelease records the result of r and wakes its callers. It runs
 // exactly once for each release, and does not block.
 func (l *Lock) completeRelease(ctx context.Context, r *release, err error) {
-	if err != nil && !own.Is(err, ErrNotHeld) && l.claim.Doubted() {
-		l.warnOfDoubt(err)
+	if err != nil && !own.Is(err, ErrNotHeld) {
+		l.warnOfOverrun()
+		if l.claim.Doubted() {
+			l.warnOfDoubt(err)
+		}
 	}
 	var siblings []*Lock
 	l.mu.Lock()
@@ -277,6 +283,7 @@ func (l *Lock) awaitRelease(ctx context.Context, r *release, budget *deadline.Bu
 		if ctx.Err() != nil {
 			err = transport.ContextError(ctx)
 		}
+		l.warnOfOverrun()
 		// The program may exit before the release ends. After a short wait,
 		// though, the replies that clear the lock may just be on their way.
 		if budget.Waited() >= finishGrace && l.claim.Doubted() {
