@@ -87,7 +87,7 @@ func (c *Cluster) meet(t testing.TB) {
 	for i, s := range c.nodes {
 		ids = append(ids, s.id(t))
 		for _, other := range c.nodes[:i] {
-			s.Do(t, "cluster", "meet", "127.0.0.1", other.port)
+			s.Do(t, "cluster", "meet", other.ip(), other.port)
 		}
 	}
 	eventually(t, readyTimeout, "cluster nodes know each other", c.nodes, func() error {

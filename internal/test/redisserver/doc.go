@@ -10,7 +10,8 @@
 //	<-rule.Hit() // the server has executed the script; the reply never arrives
 //
 // StartCluster, StartSentinel, StartReplicated and StartMany start groups of
-// servers whose members can fail individually.
+// servers whose members can fail individually. On a [Network], a partition can
+// split such a group and its clients into two sides that both stay alive.
 //
 // Processes, connections and goroutines are cleaned up when the test that
 // started them ends.

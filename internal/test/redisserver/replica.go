@@ -22,7 +22,7 @@ func StartReplicated(t testing.TB, replicas int, opts ...Option) (*Server, []*Se
 	t.Helper()
 	servers := StartMany(t, 1+replicas, append([]Option{replication}, opts...)...)
 	for i, s := range servers[1:] { // one at a time: an overlapping sync waits 1 s
-		s.replicate(t, servers[0])
+		s.Replicate(t, servers[0])
 		eventually(t, readyTimeout, "replicas in sync", servers, func() error {
 			return servers[0].checkReplicas(i + 1)
 		})
@@ -36,10 +36,10 @@ func StartReplicated(t testing.TB, replicas int, opts ...Option) (*Server, []*Se
 	return servers[0], servers[1:]
 }
 
-// replicate makes s a replica of primary. The setting survives Restart.
-func (s *Server) replicate(t testing.TB, primary *Server) {
+// Replicate makes s a replica of primary. The setting survives Restart.
+func (s *Server) Replicate(t testing.TB, primary *Server) {
 	t.Helper()
-	s.Do(t, "replicaof", "127.0.0.1", primary.port)
+	s.Do(t, "replicaof", primary.ip(), primary.port)
 	s.Do(t, "config", "rewrite")
 }
 

@@ -56,7 +56,7 @@ func StartSentinel(t testing.TB, replicas int, opts ...Option) *Sentinel {
 func sentinelOf(primary *Server) Option {
 	var file strings.Builder
 	directive := func(format string, args ...any) { fmt.Fprintf(&file, "sentinel "+format+"\n", args...) }
-	directive("monitor %s 127.0.0.1 %d %d", PrimaryName, primary.port, quorum)
+	directive("monitor %s %s %d %d", PrimaryName, primary.ip(), primary.port, quorum)
 	directive("down-after-milliseconds %s 1000", PrimaryName)
 	directive("failover-timeout %s 3000", PrimaryName)
 	if primary.password != "" {
@@ -64,6 +64,10 @@ func sentinelOf(primary *Server) Option {
 	}
 	return func(s *Server) {
 		s.file, s.tls = file.String(), primary.tls
+		if primary.host != nil {
+			OnNetwork(primary.host.network)(s)
+			s.file += "sentinel announce-ip " + s.ip() + "\n"
+		}
 		s.config = append(s.config, "--loglevel", "notice", "--sentinel")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -69,11 +70,12 @@ func WithPersistence() Option {
 type Server struct {
 	t        testing.TB
 	bin      string
+	major    int   // version of bin
+	host     *Host // nil without OnNetwork
 	dir      string
 	port     int
 	password string
 	tls      bool
-	base     []string // default arguments for this version
 	config   []string // arguments from options
 	file     string   // initial contents of the configuration file
 
@@ -103,13 +105,13 @@ func StartMany(t testing.TB, n int, opts ...Option) []*Server {
 func newServers(t testing.TB, n int, opts []Option) []*Server {
 	t.Helper()
 	bin := findServer(t)
-	base, err := baseConfig(bin)
+	major, err := majorVersion(bin)
 	if err != nil {
 		t.Fatalf("redisserver: %v", err)
 	}
 	servers := make([]*Server, n)
 	for i := range servers {
-		s := &Server{t: t, bin: bin, dir: t.TempDir(), base: base, tls: AllTLS()}
+		s := &Server{t: t, bin: bin, major: major, dir: t.TempDir(), tls: AllTLS()}
 		for _, opt := range opts {
 			opt(s)
 		}
@@ -148,11 +150,8 @@ func cleanup(servers []*Server) {
 	}
 }
 
-func baseConfig(bin string) ([]string, error) {
-	major, err := majorVersion(bin)
-	if err != nil {
-		return nil, err
-	}
+// baseConfig returns the default arguments for a major version.
+func baseConfig(major int) []string {
 	config := []string{
 		"--bind", "127.0.0.1", "--daemonize", "no", "--loglevel", "warning", "--logfile", "",
 		"--save", "", "--appendonly", "no",
@@ -160,11 +159,11 @@ func baseConfig(bin string) ([]string, error) {
 	if major >= 7 { // a paused replica must not keep its primary from stopping
 		config = append(config, "--enable-debug-command", "local", "--shutdown-timeout", "0")
 	}
-	return config, nil
+	return config
 }
 
 // Addr returns the server's host:port, which is stable across restarts.
-func (s *Server) Addr() string { return loopback(s.port) }
+func (s *Server) Addr() string { return net.JoinHostPort(s.ip(), strconv.Itoa(s.port)) }
 
 // Pause sends SIGSTOP and waits for the process to stop. The kernel still
 // accepts connections and data, but the server does not reply.
@@ -269,7 +268,10 @@ func (s *Server) bootOnFreePort() error {
 		if s.port, err = reservePort(); err != nil {
 			return err
 		}
-		if err = s.boot(); !errors.Is(err, errPortTaken) {
+		if err = s.boot(); err == nil {
+			return s.joinNetwork()
+		}
+		if !errors.Is(err, errPortTaken) {
 			return err
 		}
 		releasePort(s.port)
@@ -292,7 +294,7 @@ func (s *Server) boot() error {
 	if err != nil {
 		return err
 	}
-	p, err := spawn(s.bin, s.dir, log, slices.Concat([]string{configFile, "--dir", s.dir}, listen, s.base, s.config)...)
+	p, err := spawn(s.bin, s.dir, log, slices.Concat([]string{configFile, "--dir", s.dir}, listen, baseConfig(s.major), s.config)...)
 	if err != nil {
 		return err
 	}
@@ -332,7 +334,7 @@ func (s *Server) exitError(logStart int64) error {
 // isReady reports whether process pid is serving commands. Checking the PID
 // rules out another server that took the port first.
 func (s *Server) isReady(pid int) bool {
-	conn, err := net.DialTimeout("tcp", s.Addr(), probeTimeout)
+	conn, err := net.DialTimeout("tcp", loopback(s.port), probeTimeout)
 	if err != nil {
 		return false
 	}

@@ -57,10 +57,10 @@ func (s *Server) state() string {
 // running reports whether the process exists and is not paused.
 func (s *Server) running() bool { return s.current().running() }
 
-// running returns the servers that are alive and not paused.
+// running returns the servers that are alive, and neither paused nor cut off.
 func running(servers []*Server) (up []*Server) {
 	for _, s := range servers {
-		if s.running() {
+		if s.running() && !s.host.isCutOff() {
 			up = append(up, s)
 		}
 	}
