@@ -134,10 +134,11 @@ local function defer_to_waiters()
 end
 
 -- A repeated request never shortens the lease, since it may arrive after an
--- extension. It does rewrite an equal one, to give WAIT something to wait for. A
+-- extension. It does rewrite a longer one, to give WAIT something to wait for. A
 -- shorter one may be the trial lease that release e6c2439 grants after an expiry.
 local function confirm()
-  if redis.call('PTTL', KEYS.lock) <= tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
+  local left = redis.call('PTTL', KEYS.lock)
+  redis.call('PEXPIRE', KEYS.lock, left < tonumber(ttl) and ttl or string.format('%.0f', left))
   return complete(current_fence(last_minted, retention))
 end
 

@@ -24,7 +24,10 @@ local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 if held and mode == 'grow' then
-  if redis.call('PTTL', KEYS.lock) < tonumber(ttl) then redis.call('PEXPIRE', KEYS.lock, ttl) end
+  -- An Extend reaches no replica, and this renewal finds its longer lease. Unless it
+  -- rewrites that lease, WAIT has nothing to wait for and counts every replica.
+  local left = redis.call('PTTL', KEYS.lock)
+  redis.call('PEXPIRE', KEYS.lock, left < tonumber(ttl) and ttl or string.format('%.0f', left))
   if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then
     redis.call('PEXPIRE', KEYS.fence, retention)
   end
@@ -75,6 +78,7 @@ if not state then
 end
 
 local recorded, metadata = holder_record(token)
+-- This always writes, which gives WAIT something to wait for.
 follow_longest_lease()
 if mode ~= 'grow' or left < tonumber(ttl) then set_lease(token, ttl) end
 if mode ~= 'set' or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end

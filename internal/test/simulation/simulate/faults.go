@@ -34,7 +34,7 @@ var faults = []fault{
 		{"internal/waitq/grant.go", "arrived.Add(-age)", "arrived.Add(0 * age)"},
 	}},
 	{"a late renewal shortens an extended lease", "flaky,exclusive", []patch{
-		{"lua/extend.lua", "redis.call('PTTL', KEYS.lock) < tonumber(ttl)", "true"},
+		{"lua/extend.lua", "left < tonumber(ttl) and ttl", "ttl"},
 	}},
 	{"a shorter lease counts only from the reply to Extend", "flaky,single", []patch{
 		{"lock.go", "l.term.Shorten(ttl)", "false"},
