@@ -21,9 +21,13 @@ func noRetry(_ context.Context, request func() error) error { return request() }
 // just then and each of them exits, none is left to run the tick.
 func (r *runner) outlastOutage(ctx context.Context, request func() error) error {
 	const pause = 500 * time.Millisecond
+	var previous error
 	for {
 		err := request()
 		left := time.Until(r.startBy)
+		if errors.Is(previous, redislock.ErrNotReplicated) && r.mayBeUnacknowledged(err) {
+			return previous
+		}
 		if err == nil || left <= 0 || ctx.Err() != nil || errors.Is(err, redislock.ErrNotAcquired) || standby.IsPermanent(err) {
 			return err
 		}
@@ -39,5 +43,15 @@ func (r *runner) outlastOutage(ctx context.Context, request func() error) error 
 		if left <= pause || ctx.Err() != nil {
 			return err
 		}
+		previous = err
 	}
+}
+
+// mayBeUnacknowledged reports whether err ends a wait behind a holder that may
+// itself be waiting for replicas. With too few of those, the machines take turns
+// at holding the name in vain, which is an outage and not a busy name.
+func (r *runner) mayBeUnacknowledged(err error) bool {
+	var e *redislock.Error
+	return errors.Is(err, redislock.ErrNotAcquired) && errors.As(err, &e) &&
+		(e.Holder.Since.IsZero() || time.Since(e.Holder.Since) < r.ttl.value/2)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -69,6 +70,19 @@ func TestRunNeedsItsReplicas(t *testing.T) {
 	replicas[0].Resume()
 	require.Zero(t, daily.wait(), "%s", &daily.stderr)
 	require.Equal(t, "ran\n", daily.stdout.String())
+}
+
+func TestWaitBehindUnacknowledgedHolderEndsAsOutage(t *testing.T) {
+	t.Parallel()
+	for age, status := range map[time.Duration]int{0: 69, time.Hour: 75} {
+		r := &runner{options: newOptions(), startBy: time.Now().Add(time.Hour), outageReported: true}
+		r.ttl.value = time.Hour
+		results := make(chan error, 2)
+		results <- redislock.ErrNotReplicated
+		results <- &redislock.Error{Err: redislock.ErrNotAcquired, Holder: redislock.Info{Since: time.Now().Add(-age)}}
+		close(results)
+		require.Equal(t, status, statusOf(r.outlastOutage(t.Context(), func() error { return <-results })), age)
+	}
 }
 
 func TestPartitionAloneDoesNotFailCheck(t *testing.T) {
