@@ -46,6 +46,8 @@
 //
 // In a network partition, the first holder may keep renewing on a primary that
 // has been replaced. There can then be two holders until the partition heals.
+// [WithStrictReplicas] and [NewQuorum] prevent that, under the conditions that
+// they state.
 //
 // [Locker.Check] reports some risky settings, but it sees neither persistence
 // nor clocks.
