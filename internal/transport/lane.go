@@ -16,6 +16,10 @@ const (
 	// BatchSize limits the requests in a batch, because Redis serves no other
 	// client while it executes one.
 	BatchSize = 64
+	// acknowledgedBatchSize is larger, because each such batch takes a round trip
+	// to the replicas. In small ones, thousands of renewals would take seconds,
+	// and acquisitions would wait behind them.
+	acknowledgedBatchSize = 448
 	// OverdueAfter is the age at which a round trip stops counting towards Trips.
 	// Its connection may be stuck while others work.
 	OverdueAfter = 25 * time.Millisecond
@@ -67,6 +71,7 @@ func (l lane) newPipeline(s sender, replicas *replication, co *coalescer) *pipel
 	switch l {
 	case laneAcknowledged: // holds its connections too long to burst
 		p.replicas, p.overdue, p.burstTrips = replicas, OverdueAfter+replicas.maxWait(), Trips
+		p.batchSize = acknowledgedBatchSize
 	case laneBackground:
 		p.background, p.coalescer = true, new(coalescer) // takes no part in bursts
 		p.limits = limits{overdue: 250 * time.Millisecond, burstTrips: Trips, maxTrips: 4, batchSize: 1024, batchWeight: 16384}

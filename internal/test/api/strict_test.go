@@ -198,3 +198,23 @@ func TestStrictReplicasRejectsBadUse(t *testing.T) {
 		})
 	})
 }
+
+// After the stall, all locks are due at once and have little time left.
+func TestStrictRenewalsCatchUpOnDistantReplica(t *testing.T) {
+	const ttl = 6 * time.Second
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		r.addReplica(0)
+		lk, locks := r.locker(strictReplica), make([]*redislock.Lock, 1000)
+		for i := range locks {
+			locks[i] = r.acquireWith(lk, fmt.Sprint(i), ttl, redislock.WithWatchdog())
+			defer locks[i].Detach()
+		}
+		replica := r.addReplica(200 * time.Millisecond)
+		time.Sleep(ttl * 3 / 10)
+		replica.stallFor(ttl / 2)
+		time.Sleep(ttl * 7 / 10)
+		for _, lock := range locks {
+			require.NoError(t, lock.Err())
+		}
+	})
+}
