@@ -57,7 +57,11 @@ func sentinelOf(primary *Server) Option {
 	var file strings.Builder
 	directive := func(format string, args ...any) { fmt.Fprintf(&file, "sentinel "+format+"\n", args...) }
 	directive("monitor %s %s %d %d", PrimaryName, primary.ip(), primary.port, quorum)
-	directive("down-after-milliseconds %s 1000", PrimaryName)
+	downAfter := time.Second
+	if primary.host != nil { // a busy test process stalls its relays
+		downAfter *= 2
+	}
+	directive("down-after-milliseconds %s %d", PrimaryName, downAfter.Milliseconds())
 	directive("failover-timeout %s 3000", PrimaryName)
 	if primary.password != "" {
 		directive("auth-pass %s %s", PrimaryName, primary.password)
