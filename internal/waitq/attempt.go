@@ -86,6 +86,7 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 	}
 	q.recordDowntime(now)
 	w.asked, w.admitted = time.Time{}, w.admitted && err == nil && r.Acquired
+	q.streak.record(w, r)
 	if err != nil {
 		q.contended = q.contended || r.Opposed || transport.IsMoving(err)
 		return q.attemptFailed(w, err, now)

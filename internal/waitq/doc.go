@@ -21,6 +21,7 @@
 //	state       event                                        next state
 //	parked      becomes head behind a local holder           relying
 //	            becomes head otherwise                       attempting
+//	            probably fits beside the shared holders      attempting
 //	            has to check whether Redis is failing        attempting
 //	relying     the local release grants it the lock         (served)
 //	            the local release serves another process     queued

@@ -20,6 +20,7 @@ type Queue struct {
 	other     Holder    // holder that Redis last reported; reset by a local grant
 	contended bool      // the lock has been seen held, or its slot moving
 	turn      time.Time // start of this process's unbroken run of holders
+	streak    streak
 
 	inbox   *Inbox    // receives the head's grants; nil if unneeded or unknown
 	place   int64     // score of this process in the Redis queue, or 0
@@ -53,13 +54,14 @@ const localWait = 25 * time.Millisecond
 // join appends w to the queue.
 func (q *Queue) join(w *Waiter, now time.Time) {
 	w.queue, w.joined, w.state, w.clockJumps = q, now, parked, w.currentJumps()
+	w.streak = q.streak.id
 	q.waiters.add(w)
 	q.moved = cmp.Or(q.moved, now)
 	switch {
 	case q.head == nil:
 		q.promote(w, now)
 		q.retryIn(w, min(w.due.Sub(now), localWait), now)
-	case q.joinsReaders(w):
+	case q.joinsAttempts(w, now):
 		q.retryNow(w, now)
 	case q.late(q.head, now) && !q.head.WaitOnly && q.head.registered.none():
 		q.replaceHead(now)
@@ -109,6 +111,9 @@ func (q *Queue) leave(w *Waiter, e Exit, now time.Time) (late *Grant) {
 		} else {
 			q.hold(w.Token, now)
 		}
+		if w.last.Source != FromReply { // it has had to wait, and so have those behind it
+			q.streak.end()
+		}
 		q.longReported = q.longReported && now.Sub(w.joined) >= LongWait
 	}
 	if q.turn.IsZero() {
@@ -120,7 +125,7 @@ func (q *Queue) leave(w *Waiter, e Exit, now time.Time) (late *Grant) {
 			if w.isReader() {
 				q.admitReaders(w, now)
 			}
-			q.admitPermits(next, w.last.Holders, now)
+			q.admitPermits(next, max(w.last.Holders, q.streak.holders), now)
 		}
 		q.promote(next, now)
 	}
@@ -154,7 +159,10 @@ func (q *Queue) lost(token string, now time.Time) {
 }
 
 // seenHeld records that Redis is responding and that the lock is held.
-func (q *Queue) seenHeld() { q.contended, q.failures = true, failures{} }
+func (q *Queue) seenHeld() {
+	q.contended, q.failures = true, failures{}
+	q.streak.end()
+}
 
 // LongWait is how long a wait must last to be logged.
 const LongWait = 10 * time.Second

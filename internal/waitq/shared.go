@@ -11,10 +11,50 @@ import (
 // probably fit attempt together, without tickets. Redis decides: a waiter that
 // it refuses is parked again.
 
-// joinsReaders reports whether w, which has just joined, may attempt beside the
-// readers ahead of it.
-func (q *Queue) joinsReaders(w *Waiter) bool {
-	return !q.contended && w.isReader() && w.prev.isReader() && w.prev.state == attempting
+// A streak is a run of attempts that have all ended in shared grants.
+type streak struct {
+	id      uint32
+	open    bool  // a call that came during the streak has got in
+	fence   int64 // of the latest grant, since replies can overtake each other
+	holders int   // as of that grant
+}
+
+func (s *streak) end() { *s = streak{id: s.id + 1} }
+
+// record notes the reply to an attempt by w. A waiter from before the streak may
+// have got in ahead of a writer that is still queued, so its grant does not show
+// that a new call would.
+func (s *streak) record(w *Waiter, r protocol.AcquireReply) {
+	if r.Holders == 0 {
+		s.end()
+		return
+	}
+	s.open = s.open || w.streak == s.id
+	if r.Fence > s.fence {
+		s.fence, s.holders = r.Fence, r.Holders
+	}
+}
+
+// hasRoom reports whether n more holders would probably fit within w's limit.
+func (s *streak) hasRoom(w *Waiter, n int) bool {
+	return s.open && (w.isReader() || s.holders+n <= w.Limit)
+}
+
+// joinsAttempts reports whether w, which has just joined, may attempt beside the
+// waiters ahead of it. It has no ticket, so Redis refuses it if a writer waits.
+func (q *Queue) joinsAttempts(w *Waiter, now time.Time) bool {
+	if !w.Shared || !w.prev.attemptsLike(w) {
+		return false
+	}
+	if w.isReader() && !q.contended {
+		return true
+	}
+	return q.head.attemptsLike(w) && q.streak.hasRoom(w, q.waiters.len) && !q.hurried(w, now)
+}
+
+// attemptsLike reports whether w is asking for the lock in the mode of other.
+func (w *Waiter) attemptsLike(other *Waiter) bool {
+	return w.state == attempting && w.Shared == other.Shared && w.Limit == other.Limit
 }
 
 func (w *Waiter) isReader() bool { return w.Shared && w.Limit == 0 }
@@ -101,7 +141,7 @@ func (t *Table) Blocked(key string) (Holder, bool) {
 		return Holder{}, false
 	}
 	for w := e.head; w != nil && w.state != queued; w = w.next {
-		if !w.isReader() && !w.canceled() {
+		if !w.isReader() && !w.canceled() && !e.streak.hasRoom(w, e.waiters.len+1) {
 			return e.other, true
 		}
 	}

@@ -30,6 +30,7 @@ type Waiter struct {
 	began      time.Time // when it was served
 	arrival    int64     // joined on the server's clock, in µs; see Queue.admitReaders
 	clockJumps int64     // Clocks.Jumps at the time it joined
+	streak     uint32    // the id of Queue.streak at that time
 
 	state   state
 	gone    bool // it has left the queue
@@ -144,7 +145,10 @@ func (w *Waiter) takeGrant() *Grant {
 
 // list is an intrusive list of waiters. Unlike container/list, it does not
 // allocate.
-type list struct{ first, last *Waiter }
+type list struct {
+	first, last *Waiter
+	len         int
+}
 
 func (l *list) add(w *Waiter) {
 	if w.prev = l.last; w.prev != nil {
@@ -153,6 +157,7 @@ func (l *list) add(w *Waiter) {
 		l.first = w
 	}
 	l.last = w
+	l.len++
 }
 
 func (l *list) remove(w *Waiter) {
@@ -167,4 +172,5 @@ func (l *list) remove(w *Waiter) {
 		l.last = w.prev
 	}
 	w.prev, w.next = nil, nil
+	l.len--
 }
