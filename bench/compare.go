@@ -19,7 +19,7 @@ const (
 
 // buildAgainst builds the program in the current directory against another
 // checkout of the library and returns the path of the executable. The build
-// tag "exclusive" omits files that need shared locks, which it may lack.
+// tag "exclusive" omits files that need shared locks, if it lacks them.
 func (r *runner) buildAgainst(ctx context.Context, checkout string) (string, error) {
 	checkout, err := filepath.Abs(checkout)
 	if err != nil {
@@ -35,9 +35,13 @@ func (r *runner) buildAgainst(ctx context.Context, checkout string) (string, err
 		}
 	}
 	modfile, binary := filepath.Join(r.dir, "go.mod"), filepath.Join(r.dir, "base")
+	tags := ""
+	if _, err := os.Stat(filepath.Join(checkout, "lua", "shared")); err != nil {
+		tags = "exclusive"
+	}
 	for _, args := range [][]string{
 		{"mod", "edit", "-replace", "github.com/redislock/redislock=" + checkout, modfile},
-		{"build", "-mod=mod", "-modfile", modfile, "-tags", "exclusive", "-o", binary, "."},
+		{"build", "-mod=mod", "-modfile", modfile, "-tags=" + tags, "-o", binary, "."},
 	} {
 		cmd := exec.CommandContext(ctx, "go", args...)
 		cmd.Env = append(os.Environ(), "GOWORK=off")

@@ -1,7 +1,7 @@
 //go:build !exclusive
 
 // This file adds the scenarios for shared locks and semaphores. The -base flag
-// builds without it, because an older checkout may lack them.
+// builds without it if the other checkout lacks them.
 
 package main
 
@@ -10,6 +10,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -28,6 +29,7 @@ func init() {
 	adapters["redislock-limit"] = adapter{title: "redislock, WithLimit", open: func(s spec) (locker, error) {
 		return openRedislock(redislock.WithLimit(s.Limit))(s)
 	}}
+	adapters["redislock-mixed"] = adapter{title: "redislock, WithShared and a rare writer", open: openMixed}
 	adapters["zset"] = adapter{title: "sorted-set recipe", open: openSortedSet, commands: []string{"zrem"}}
 	probes["holders"] = probeHolders
 
@@ -35,6 +37,8 @@ func init() {
 	semaphore.Limit, semaphore.Hold = 8, 2*time.Millisecond
 	readers := contended(lan, 8, 8)
 	readers.Limit, readers.Hold = 64, 2*time.Millisecond
+	busy := contended(lan, 1, 16)
+	busy.Limit, busy.Hold = 100, time.Millisecond
 	var holders []spec
 	for _, n := range []int{10, 1000, 10000} {
 		s := spec{Case: strconv.Itoa(n) + " holders", Probe: "holders", Count: n, Limit: n + 1}
@@ -58,11 +62,29 @@ func init() {
 			rows:  semaphore.rows("redislock-limit", "blpop", "zset"),
 		},
 		scenario{
+			id: "shared-busy", title: "A busy process with room to spare, network", columns: []metric{throughput, medianWait, p99Wait, commands},
+			about: "16 goroutines of one process share a name that has room for 100, with sections of 1 ms and no pause. The rare writer is one call in 200.",
+			rows:  busy.rows("redislock-limit", "redislock-shared", "redislock-mixed", "zset"),
+		},
+		scenario{
 			id: "holders", title: "Server time by number of holders",
 			about: "Median time that Redis spends on each operation of one additional holder.",
 			rows:  holders, columns: []metric{acquireTime, extendTime, releaseTime}, rounds: 1,
 		},
 	)
+}
+
+// openMixed takes read locks, and now and then a write lock.
+func openMixed(s spec) (locker, error) {
+	const callsPerWrite = 200
+	lk, err := newRedislock(s)
+	var calls atomic.Int64
+	return locker{acquire: func(ctx context.Context, names []string) (lock, error) {
+		if calls.Add(1)%callsPerWrite == 0 {
+			return lk.Acquire(ctx, names[0], ttl)
+		}
+		return lk.Acquire(ctx, names[0], ttl, redislock.WithShared())
+	}}, err
 }
 
 var takePermit = redis.NewScript(`
