@@ -24,10 +24,11 @@ const (
 	secondRelease version = "2080a2c" // format 2: another ticket
 	thirdRelease  version = "45d36f9" // format 3: shared holders, turns and ticks
 	fourthRelease version = "e6c2439" // also marks the first ticket's score
-	lastRelease   version = "418f6db"
+	fifthRelease  version = "418f6db"
+	lastRelease   version = "a5c8543"
 )
 
-var format3Releases = []version{thirdRelease, fourthRelease, lastRelease}
+var format3Releases = []version{thirdRelease, fourthRelease, fifthRelease, lastRelease}
 
 const repoRoot = "../../.."
 
