@@ -48,7 +48,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		l.state = stateEnded
 
 	case on == onLoss:
-		cause, event := l.failed(opHold, err), EventLost
+		cause, event := l.wrapErr(opHold, err), EventLost
 		if moved = l.term.End(cause); !moved {
 			break
 		}
@@ -66,7 +66,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		}
 
 	case on == onDetach && from != stateReleasing:
-		cause := l.failed(opHold, ErrDetached)
+		cause := l.wrapErr(opHold, ErrDetached)
 		if moved = l.term.End(cause); moved {
 			l.state, l.runsFn = stateEnded, false
 			l.release = &release{err: ErrDetached, done: closed}
@@ -78,7 +78,7 @@ func (l *Lock) move(on trigger, err error) (moved bool) {
 		l.release = &release{done: make(chan struct{})}
 
 	case on == onSend && from == stateReleasing:
-		moved = l.term.Err() == nil && l.term.End(l.failed(opHold, ErrReleased))
+		moved = l.term.Err() == nil && l.term.End(l.wrapErr(opHold, ErrReleased))
 
 	case on == onResult:
 		l.release.err, moved = err, true
@@ -193,15 +193,15 @@ func (l *Lock) reportRelease(err error) {
 	case err == nil:
 		l.observed.ended(EventReleased, nil)
 	case isRevoked(err), isRevoked(cause):
-		loss = l.failed(opHold, errLostRevoked)
+		loss = l.wrapErr(opHold, errLostRevoked)
 		l.observed.ended(EventRevoked, loss)
 		l.logLoss("redislock: lock lost", loss)
 	case own.Is(err, ErrNotHeld):
-		loss = l.failed(opHold, errNothingToRelease)
-		l.observed.ended(EventNotHeld, l.failed(opRelease, err))
+		loss = l.wrapErr(opHold, errNothingToRelease)
+		l.observed.ended(EventNotHeld, l.wrapErr(opRelease, err))
 		l.logLoss("redislock: nothing to release; the work may have run twice", err)
 	default:
-		l.observed.ended(EventReleased, l.failed(opRelease, err))
+		l.observed.ended(EventReleased, l.wrapErr(opRelease, err))
 	}
 	if loss != nil && own.Is(cause, ErrReleased) {
 		_ = l.report(loss) // it predates the release

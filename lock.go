@@ -33,22 +33,22 @@ type Lock struct {
 	reported  atomic.Pointer[error] // the result of Err, once it is final
 	tableSlot [1]*Lock              // lets handleTable list a token without allocating
 
-	mu           sync.Mutex
-	state        state
-	inPartialSet bool    // the lock belongs to a set that is still being acquired
-	runsFn       bool    // WithLock will release it; see endRevoked
-	ownerless    bool    // nobody is left to repeat a failed release
-	listed       bool    // in Locker.handles
-	unattended   bool    // neither renewed nor released by the library
-	overran      bool    // the lease had ended before the first release
-	setLog       *setLog // limits the warnings of a set; may be nil
-	lossLogged   bool
-	doubted      bool          // see inDoubt
-	minHold      time.Duration // counted from the grant
-	extending    chan struct{} // serializes Extend; allocated on demand
-	release      *release      // the latest release, or nil
-	siblings     []*Lock       // the token's other handles, as of the releases
-	settle       *time.Timer   // ends stateUnconfirmed
+	mu                 sync.Mutex
+	state              state
+	inPartialSet       bool    // the lock belongs to a set that is still being acquired
+	runsFn             bool    // WithLock will release it; see endRevoked
+	ownerless          bool    // nobody is left to repeat a failed release
+	listed             bool    // in Locker.handles
+	mayExpireOnPurpose bool    // neither renewed nor released by the library
+	overran            bool    // the lease had ended before the first release
+	setLog             *setLog // limits the warnings of a set; may be nil
+	lossLogged         bool
+	doubted            bool          // see inDoubt
+	minHold            time.Duration // counted from the grant
+	extending          chan struct{} // serializes Extend; allocated on demand
+	release            *release      // the latest release, or nil
+	siblings           []*Lock       // the token's other handles, as of the releases
+	settle             *time.Timer   // ends stateUnconfirmed
 
 	// unanswered is the first attempt to release that may have run without a
 	// reply. Only the running release accesses it.
@@ -77,7 +77,7 @@ func (l *Lock) start(a *acquisition, g waitq.Grant) bool {
 	l.lk.fences.Acquired(l.spec.Keys.Lock)
 	l.mu.Lock()
 	l.fence, l.granted = g.Fence, g.Server
-	l.unattended = !a.opts.watchdog && !a.opts.runsFn
+	l.mayExpireOnPurpose = !a.opts.watchdog && !a.opts.runsFn
 	if a.opts.watchdog || a.opts.inSet {
 		l.watchdog = &watchdog{lock: l, inSet: a.opts.inSet}
 	}
@@ -186,11 +186,11 @@ func (l *Lock) Until() time.Time {
 // returns within 50 ms of the end of ctx.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l.isZero() {
-		return 0, l.failed(opTTL, errNoLock)
+		return 0, l.wrapErr(opTTL, errNoLock)
 	}
 	for _, ended := range []error{ErrReleased, ErrDetached} {
 		if own.Is(l.cause(), ended) {
-			return 0, l.failed(opTTL, ended)
+			return 0, l.wrapErr(opTTL, ended)
 		}
 	}
 	token := l.spec.Token.Text
@@ -201,9 +201,9 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	case r.HeldBy(token):
 		return r.TTL(), nil
 	case r.RevokedFrom(token):
-		return 0, l.failed(opTTL, errRevoked)
+		return 0, l.wrapErr(opTTL, errRevoked)
 	}
-	return 0, l.failed(opTTL, ErrNotHeld)
+	return 0, l.wrapErr(opTTL, ErrNotHeld)
 }
 
 // closed is a reusable closed channel.
@@ -303,10 +303,10 @@ func canceled(parent context.Context, cause error) (context.Context, context.Can
 // leaves the same lease as a failure in transit.
 func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	if l.isZero() {
-		return l.failed(opExtend, errNoLock)
+		return l.wrapErr(opExtend, errNoLock)
 	}
 	if err := checkTTL(ttl); err != nil {
-		return l.failed(opExtend, err)
+		return l.wrapErr(opExtend, err)
 	}
 	if err := l.extend(ctx, min(ttl, protocol.MaxLease)); err != nil {
 		l.flushLog(ctx, err)
@@ -467,13 +467,13 @@ func (l *Lock) flushLog(ctx context.Context, err error) {
 	}
 }
 
-// failed wraps err in an [Error].
-func (l *Lock) failed(op string, err error) error {
+// wrapErr wraps err in an [Error].
+func (l *Lock) wrapErr(op string, err error) error {
 	return &Error{Op: op, Key: l.Key(), Err: err}
 }
 
-// requestFailed is like failed, but adds the remedy if Redis has refused a
-// request. failed does not look for one, since every release calls it.
+// requestFailed is like wrapErr, but adds the remedy if Redis has refused a
+// request. wrapErr does not look for one, since every release calls it.
 func (l *Lock) requestFailed(op string, err error) error {
 	return l.lk.requestFailed(op, l.Key(), err)
 }

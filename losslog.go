@@ -27,7 +27,7 @@ func (l *Lock) logLoss(message string, err error) {
 // must be held.
 func (l *Lock) mayBeIntended(cause error) bool {
 	var loss *lossError
-	return l.unattended && l.release == nil && own.As(cause, &loss) && loss.routine
+	return l.mayExpireOnPurpose && l.release == nil && own.As(cause, &loss) && loss.routine
 }
 
 // logFoundLoss logs a loss that had seemed intended. A caller that extends the
@@ -61,7 +61,7 @@ func (l *Lock) warnOfOverrun() {
 	defer l.mu.Unlock()
 	if l.overran {
 		l.doubted = true
-		l.logLoss("redislock: lock lost", l.failed(opHold, cause))
+		l.logLoss("redislock: lock lost", l.wrapErr(opHold, cause))
 	}
 }
 

@@ -46,7 +46,7 @@ const releaseGrace = 25 * time.Millisecond
 // on the local clock is released without an error.
 func (l *Lock) Release(ctx context.Context) error {
 	if l.isZero() {
-		return l.failed(opRelease, errNoLock)
+		return l.wrapErr(opRelease, errNoLock)
 	}
 	defer l.observed.leaveRelease(ctx, l.observed.enterRelease())
 	r, begun := l.beginRelease()
@@ -289,7 +289,7 @@ func (l *Lock) awaitRelease(ctx context.Context, r *release, budget *deadline.Bu
 		if budget.Waited() >= finishGrace && l.claim.Doubted() {
 			l.warnOfDoubt(err)
 		}
-		return l.failed(opRelease, err)
+		return l.wrapErr(opRelease, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
