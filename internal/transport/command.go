@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 
@@ -28,6 +29,7 @@ type NoRetryCmd struct {
 	progress *progress      // nil if the command has no Call
 	tag      string         // see Request.Tag
 	copyArgs bool           // Args returns a copy, so hooks cannot modify them
+	argsRead atomic.Bool    // go-redis cannot write the command without calling Args
 
 	reply string // reply and err are set by settle
 	err   error
@@ -54,6 +56,7 @@ func (cmd *NoRetryCmd) init(ctx context.Context, r *Request, args []any, withSou
 // and cluster routing call it too, so a marked command may still be unwritten.
 // A writeProbe is exact, but breaks mocks that compare arguments.
 func (cmd *NoRetryCmd) Args() []any {
+	cmd.argsRead.Store(true)
 	if p := cmd.progress; p != nil {
 		p.stage.Store(stageWritten)
 		if !cmd.probe.installed() {
@@ -135,7 +138,8 @@ func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 // markUnsent wraps err if the command was never written. A connection that
 // breaks during setup gives the same error as one that breaks later.
 func (cmd *NoRetryCmd) markUnsent(err error) error {
-	if !cmd.probe.neverWritten(cmd.Cmd.Args()) || !MaybeExecuted(err) {
+	unsent := cmd.probe.neverWritten(cmd.Cmd.Args()) || !cmd.argsRead.Load() && isHangUp(err)
+	if !unsent || !MaybeExecuted(err) {
 		return err
 	}
 	return notSent(err)

@@ -1,6 +1,9 @@
 package transport
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
 
 const (
 	// Trips is the number of round trips that a pipeline keeps in flight before
@@ -66,6 +69,7 @@ type limits struct {
 
 // newPipeline returns the lane's pipeline for the server behind s.
 func (l lane) newPipeline(s sender, replicas *replication, co *coalescer) *pipeline {
+	s.emptied = new(atomic.Pointer[time.Time])
 	p := &pipeline{sender: s, coalescer: co}
 	p.limits = limits{overdue: OverdueAfter, burstTrips: BurstTrips, maxTrips: 256, batchSize: BatchSize, batchWeight: 4096}
 	switch l {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -17,6 +18,10 @@ type sender struct {
 	mayRedirect bool         // the client may resend a command to another server
 	background  bool         // see Request.Background
 	replicas    *replication // nil unless batches wait for replicas
+
+	// emptied is when a request last went through the whole pool in vain, if none
+	// has succeeded since.
+	emptied *atomic.Pointer[time.Time]
 
 	cluster *cluster // nil outside a cluster
 	addr    string   // of the cluster node; empty if unknown
@@ -57,7 +62,7 @@ func (s *sender) exchange(batch []*Call) {
 		cmds := s.roundTrip(batch, withSource)
 		var again []*Call
 		reload := false
-		sentSource, stale := withSource, pool.repeats(staleError(cmds))
+		sentSource, stale := withSource, s.repeats(&pool, cmds)
 		for i, c := range batch {
 			reply, err := cmds[i].reply, cmds[i].err
 			demoted := s.cluster == nil && HasState(err, "READONLY")
@@ -74,11 +79,15 @@ func (s *sender) exchange(batch []*Call) {
 				again, reload = append(again, c), true
 			case HasState(err, "TRYAGAIN") && c.fallBack():
 				again = append(again, c)
-			case stale && c.Request.Repeatable && isHangUp(err):
-				c.Request.progress.repeated.Store(true)
+			case !c.Request.Repeatable || !isHangUp(err):
+				c.Finish(reply, c.Request.Script.nameCommand(err))
+			case stale:
+				if MaybeExecuted(err) {
+					c.Request.progress.repeated.Store(true)
+				}
 				again = append(again, c)
 			default:
-				c.Finish(reply, c.Request.Script.nameCommand(err))
+				c.Finish(reply, notStale(err))
 			}
 		}
 		// A client that reads from replicas gets no redirect from a demoted
@@ -89,6 +98,28 @@ func (s *sender) exchange(batch []*Call) {
 		}
 		batch = again
 	}
+}
+
+// repeats reports whether to resend the commands that met a dead connection.
+//
+// A proxy hangs up on every request, and MinIdleConns refills the pool. Once a
+// request has been through that pool, all its connections are new. So the retries
+// that follow need not go through it again.
+func (s *sender) repeats(pool *StalePool, cmds []NoRetryCmd) bool {
+	err, emptied := staleError(cmds), s.emptied.Load()
+	switch {
+	case err == nil:
+		if emptied != nil && cmds[0].err == nil {
+			s.emptied.Store(nil)
+		}
+	case emptied != nil && time.Since(*emptied) < MaxBackoff:
+	case pool.repeats(err):
+		return true
+	default:
+		now := time.Now()
+		s.emptied.Store(&now)
+	}
+	return false
 }
 
 // staleError returns an error of cmds that satisfies MaybeStale, or nil. It
@@ -125,14 +156,14 @@ func (s *sender) roundTrip(batch []*Call, withSource bool) []NoRetryCmd {
 		process(ctx, s.client, cmds, nil)
 	}
 	for i := range cmds {
-		cmds[i].err = s.explain(cmds[i].err)
+		cmds[i].err = s.explain(batch[i], cmds[i].err)
 	}
 	s.nameMissingPassword(ctx, cmds)
 	return cmds
 }
 
-// explain adds what the sender knows to the error of a command.
-func (s *sender) explain(err error) error {
+// explain adds what the sender knows to the error of c.
+func (s *sender) explain(c *Call, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -140,6 +171,10 @@ func (s *sender) explain(err error) error {
 		return ClosedIn(s.client, err)
 	case isRedirect(err):
 		return redirected(err)
+	case isHangUp(err) && !MaybeExecuted(err): // never written, so not redirected
+		if _, node := s.cluster.NodeFor(c.Request.Key()); node != nil {
+			return ClosedIn(node, err)
+		}
 	}
 	return ClosedIn(s.cluster.topology, err) // after a redirect, any node may be the one
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"reflect"
 	"syscall"
 
 	"github.com/redis/go-redis/v9"
@@ -18,7 +19,8 @@ import (
 // once until it gets one.
 //
 // The sender does that for a [Request.Repeatable] request. The others have
-// callers that must see each attempt, and that ask a [StalePool] themselves.
+// callers that must see each attempt, and that ask a [StalePool] themselves. No
+// error goes to both, or their repeats would multiply.
 
 // isHangUp reports whether err says that a connection has ended. ETIMEDOUT is
 // how keep-alive ends one, and is not the error of a deadline.
@@ -39,24 +41,40 @@ func (e *closedError) Unwrap() error { return e.error }
 // ClosedIn records in err how many idle connections client has, if err is a
 // hang-up of one that may be old. It returns any other error unchanged.
 func ClosedIn(client any, err error) error {
-	if !isHangUp(err) || IsRejected(err) {
+	if !isHangUp(err) || IsRejected(err) || !MaybeExecuted(err) && !usesOldSparesFirst(client) {
 		return err
 	}
-	idle, written := 0, MaybeExecuted(err)
+	idle := 1 // without statistics, one extra attempt makes four, as in go-redis
 	if c, ok := client.(interface{ PoolStats() *redis.PoolStats }); ok {
 		stats := c.PoolStats()
 		if idle = int(stats.IdleConns); stats.PipelineStats != nil {
 			idle += int(stats.PipelineStats.IdleConns)
 		}
-	} else if written {
-		idle = 1 // one extra attempt makes four, as in go-redis
-	}
-	// A connection that fails in its handshake is new, unless MinIdleConns has
-	// dialed it in advance.
-	if !written && idle == 0 {
-		return err
 	}
 	return &closedError{err, idle}
+}
+
+// usesOldSparesFirst reports whether client tries all the connections that
+// MinIdleConns has dialed in advance before it tries a new one.
+//
+// A proxy without a backend accepts a connection and hangs up in its handshake.
+// A closed spare connection fails in the same way. But without PoolFIFO its
+// replacement is next in line, and an ordinary retry gets that.
+func usesOldSparesFirst(client any) bool {
+	d, _ := detect(reflect.ValueOf(client), 0)
+	if c, ok := d.Cluster.(interface{ Options() *redis.ClusterOptions }); ok {
+		return c.Options().PoolFIFO && c.Options().MinIdleConns > 0
+	}
+	return d.Options != nil && d.Options.PoolFIFO && d.Options.MinIdleConns > 0
+}
+
+// notStale undoes ClosedIn.
+func notStale(err error) error {
+	var closed *closedError
+	if own.As(err, &closed) {
+		return closed.error
+	}
+	return err
 }
 
 // MaybeStale reports whether err may come from a connection that was already dead.
@@ -121,7 +139,11 @@ func Command[C redis.Cmder](ctx context.Context, on Processor, newCmd func() C) 
 	var pool StalePool
 	for {
 		cmd := newCmd()
-		if err := on.Process(ctx, cmd); !pool.repeats(ClosedIn(on, err)) {
+		err := on.Process(ctx, cmd)
+		if cmd, ok := any(cmd).(*NoRetryCmd); ok {
+			err = cmd.markUnsent(err)
+		}
+		if !pool.repeats(ClosedIn(on, err)) {
 			return cmd, err
 		}
 	}
