@@ -29,7 +29,7 @@ func singleClient(addr string, tlsConfig *tls.Config) *redis.Client {
 		TLSConfig:       tlsConfig,
 		DialTimeout:     time.Second,
 		DialerRetries:   1,
-		ConnMaxIdleTime: 5 * time.Second,
+		ConnMaxIdleTime: 12 * time.Second,
 	})
 	return client
 }
@@ -40,7 +40,7 @@ func clusterClient(addrs []string, tlsConfig *tls.Config) *redis.ClusterClient {
 		TLSConfig:       tlsConfig,
 		DialTimeout:     time.Second,
 		DialerRetries:   1,
-		ConnMaxIdleTime: 5 * time.Second,
+		ConnMaxIdleTime: 12 * time.Second,
 	})
 	return client
 }
@@ -55,7 +55,7 @@ func sentinelClient(addrs []string, tlsConfig *tls.Config) *redis.Client {
 		DialerRetries:   1,
 		ReadTimeout:     time.Second,
 		MaxRetries:      -1,
-		ConnMaxIdleTime: 5 * time.Second,
+		ConnMaxIdleTime: 12 * time.Second,
 	})
 	return client
 }
@@ -220,8 +220,23 @@ func TestServerLockOutlastsSilentIdleConnections(t *testing.T) {
 		// This can take seconds. Under the lock, a renewal from before the silence
 		// could then pass for the awaited one.
 		fillPools(t, clients)
-		require.NoError(t, lk.WithLock(t.Context(), "a", 15*time.Second, func(context.Context, *redislock.Lock) error {
+		require.NoError(t, lk.WithLock(t.Context(), "a", 30*time.Second, func(context.Context, *redislock.Lock) error {
 			hook.epoch.Add(1)
+			awaitRenewal()
+			return nil
+		}))
+	})
+}
+
+func TestServerRenewalNeedsNoNewConnection(t *testing.T) {
+	redisserver.Long(t)
+	forEachTLSSite(t, func(t *testing.T, s tlsSite) {
+		observer, awaitRenewal := renewals(t)
+		lk := lockerOf(t, s.connect(redisserver.TLSConfig()), observer)
+		require.NoError(t, lk.WithLock(t.Context(), "a", 30*time.Second, func(context.Context, *redislock.Lock) error {
+			for _, server := range s.primaries {
+				server.Do(t, "CONFIG", "SET", "maxclients", 1)
+			}
 			awaitRenewal()
 			return nil
 		}))
