@@ -111,13 +111,12 @@ func New(client Client, opts ...Option) *Locker {
 // A majority decides every result. The differences from one server are:
 //
 //   - Requests go to all servers at once and return when enough have replied.
-//     [WithNodeTimeout] limits the wait for each server. A server that stays
-//     silent is skipped, except for frequent probes.
+//     A slow majority gets as long as one server would; see [WithNodeTimeout].
+//     A server that stays silent is skipped, except for frequent probes.
 //   - Acquiring and Resume take two round trips, to record the fence on a
 //     majority. Other requests take one, and a handoff to a waiter three.
 //   - If simultaneous TryAcquire calls split the votes, they vote again, so that
-//     one of them wins. Apart from that and from connection setup, TryAcquire
-//     ends within two node timeouts.
+//     one of them wins.
 //   - [ErrNotAcquired] means that the name is taken on so many servers that no
 //     majority is possible. If the result depends on unresponsive servers, the
 //     error names them instead, and Acquire waits for them.
@@ -161,7 +160,7 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
 	}
-	lk.deployment = diagnose.Deployment{Config: o.config(), NodeTimeout: q.Timeout()}
+	lk.deployment = diagnose.Deployment{Config: o.config(), Quorum: true, NodeTimeout: o.nodeTimeout}
 	for i, s := range servers {
 		lk.deployment.Servers = append(lk.deployment.Servers, diagnose.Server{Addr: s.Addr, Client: clients[i], Conn: s.Conn})
 	}
@@ -251,7 +250,7 @@ type Finding struct {
 	//	permission   a command that only some features need is refused
 	//	replica      the server accepts writes but is not the only primary
 	//	partition    a primary that is cut off and replaced would keep its holders
-	//	latency      a round trip takes over half of a quorum's node timeout
+	//	latency      a round trip takes over half of an explicit node timeout
 	//	unavailable  a server of a quorum cannot grant locks
 	//	timeout      the timeouts of a Sentinel client can make it miss a failover
 	//	unknown      Check is not allowed to test something, such as eviction

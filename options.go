@@ -214,17 +214,22 @@ func withReplicas(option string, n int, timeout time.Duration, strict bool) Opti
 }
 
 // WithNodeTimeout sets how long a Locker made by [NewQuorum] waits for one
-// server's reply. The default is a twentieth of the TTL, between 5 and 50 ms.
-// It should be well above the round trip and well below the TTL, since an
-// acquisition can wait for it twice while its lease is already running.
+// server's reply. Use it only if a silent majority must be reported quickly,
+// since calls then also fail when the servers or this host are merely slow.
+//
+// Without this option, a majority gets as long as one server would. Any other
+// server is late once it has missed the default timeout and has taken twice as
+// long as the majority. The default is a twentieth of the TTL, between 5 and
+// 50 ms.
+//
+// d should be well above the round trip and well below the TTL, since an
+// acquisition can wait for it twice while its lease is already running. Apart
+// from split votes and connection setup, TryAcquire ends within that time.
 //
 // The timeout starts when the request is written. A server that has not just
 // failed gets extra time to set up a connection, and more when many calls are
 // waiting for it. Less than 1 ms counts as 1 ms. WithNodeTimeout panics unless
 // d is positive.
-//
-// If a majority misses the default timeout, Acquire and Release allow longer
-// for their retries, a few seconds in total. A timeout set here stays as it is.
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
 	return func(o *options) {

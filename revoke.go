@@ -34,8 +34,8 @@ import (
 // returns within 50 ms of the end of ctx. A failed call may still have taken
 // effect, and can be repeated. On a quorum, Revoke succeeds once the holder has
 // lost its majority, and an unresponsive server adds up to four node timeouts.
-// After a failure, the holder keeps the lock if the servers that were not
-// reached form a majority.
+// If the result depends on that server, Revoke waits for it and may fail. The
+// holder may then keep the lock.
 func (lk *Locker) Revoke(ctx context.Context, name string) (Info, error) {
 	return lk.remove(ctx, opRevoke, name, scripts["revoke"])
 }
@@ -53,6 +53,9 @@ func (lk *Locker) Revoke(ctx context.Context, name string) (Info, error) {
 // error may break the next holder's lock, but one call breaks only the holder
 // that it found first. It tells holders apart by their tokens, so that does not
 // hold for another library that stores the same value every time.
+//
+// On a quorum with a server that Break cannot reach, a slow renewal can restore
+// the lock while nobody else has taken it. Use Revoke for a holder that is alive.
 func (lk *Locker) Break(ctx context.Context, name string) (Info, error) {
 	return lk.remove(ctx, opBreak, name, scripts["break"])
 }

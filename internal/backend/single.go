@@ -90,13 +90,20 @@ func (s *Single) Drain(ctx context.Context) error { return s.cleaner.Pending.Dra
 
 const (
 	minReplyTimeout = time.Second
-	maxReplyTimeout = 5 * time.Second // go-redis's default read timeout
+	// MaxReplyTimeout is go-redis's default read timeout.
+	MaxReplyTimeout = 5 * time.Second
 )
 
-// replyTimeout returns how long a request waits for its reply: the TTL, within
-// bounds, plus time for the WAIT of its own batch and of the one before.
+// ReplyTimeout returns how long one server may take to answer a request for a
+// lease of ttl, which is 0 if the request sets no lease.
+func ReplyTimeout(ttl time.Duration) time.Duration {
+	return min(max(ttl, minReplyTimeout), MaxReplyTimeout)
+}
+
+// replyTimeout is ReplyTimeout plus time for the WAIT of the request's own batch
+// and of the one before.
 func (s *Single) replyTimeout(ttl time.Duration) time.Duration {
-	return min(max(ttl, minReplyTimeout), maxReplyTimeout) + 2*s.replicaTimeout
+	return ReplyTimeout(ttl) + 2*s.replicaTimeout
 }
 
 // Conn returns the connection that the backend sends its requests over.

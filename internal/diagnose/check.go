@@ -78,7 +78,7 @@ func (d *Deployment) summarize(checks []*check) (findings []Finding, err error) 
 	working, addrs := 0, make(map[string]string) // by run ID
 	for _, c := range checks {
 		runID := c.info["run_id"]
-		if first, twice := addrs[runID]; twice && runID != "" && d.isQuorum() {
+		if first, twice := addrs[runID]; twice && runID != "" && d.Quorum {
 			c.err = fmt.Errorf("same server as %s", first)
 		}
 		addrs[runID] = c.Addr
@@ -90,13 +90,13 @@ func (d *Deployment) summarize(checks []*check) (findings []Finding, err error) 
 		default:
 			err = cmp.Or(err, fmt.Errorf("%s: %w", c.Addr, c.err))
 		}
-		if c.err != nil && d.isQuorum() {
+		if c.err != nil && d.Quorum {
 			c.report(codeUnavailable, "the server cannot vote until this is fixed: %v", c.err)
 		}
 		findings = append(findings, c.findings...)
 	}
 	switch {
-	case !d.isQuorum():
+	case !d.Quorum:
 		return findings, err
 	case working > len(checks)/2:
 		return findings, nil
@@ -124,7 +124,7 @@ func (c *check) run(ctx context.Context) error {
 	if err := c.checkLock(ctx); err != nil {
 		return c.d.Advise(err, "")
 	}
-	if c.d.isQuorum() {
+	if c.d.NodeTimeout > 0 {
 		return c.checkLatency(ctx)
 	}
 	return nil

@@ -37,13 +37,12 @@ type Deployment struct {
 	Servers        []Server
 	Cluster        transport.Topology // set if the only client uses a cluster
 	Config         *protocol.Config
-	NodeTimeout    time.Duration // zero unless the servers form a quorum
+	Quorum         bool
+	NodeTimeout    time.Duration // of a quorum; zero for the default, which allows for latency
 	ReplicaTimeout time.Duration
 
 	lookup sync.Once // see ExplainLoss
 }
-
-func (d *Deployment) isQuorum() bool { return d.NodeTimeout > 0 }
 
 // A primary is a server that can hold locks.
 type primary struct {
@@ -62,7 +61,7 @@ func (d *Deployment) primaries(ctx context.Context) ([]primary, error) {
 		if s.Addr == failoverAddr {
 			s.Addr = ""
 		}
-		if d.isQuorum() {
+		if d.Quorum {
 			s.Addr = cmp.Or(s.Addr, fmt.Sprint("server ", i+1))
 		}
 		keys, err := d.scratchKeys(rand.Text())

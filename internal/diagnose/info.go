@@ -69,7 +69,7 @@ func (c *check) checkSettings(ctx context.Context) error {
 	if role := fields["role"]; role != "" && role != "master" {
 		c.report(codeReplica, "the server's role is %s, so another server can grant the same lock; connect to a sole primary", role)
 	}
-	if fields.writesWhenCutOff() && !c.d.isQuorum() && !c.d.Config.StrictReplicas {
+	if fields.writesWhenCutOff() && !c.d.Quorum && !c.d.Config.StrictReplicas {
 		c.report(codePartition, "if the primary is cut off from its %s replicas and one is promoted, a lock can have two holders "+
 			"until the partition heals; use WithStrictReplicas, or set min-replicas-to-write to bound the overlap", fields["connected_slaves"])
 	}

@@ -3,6 +3,7 @@ package redlock
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -31,9 +32,7 @@ func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protoc
 	if a.NoWait {
 		r, err = op.try()
 	} else {
-		op.allowForSlowness()
 		r, err = op.takeTurn(a.Registration)
-		op.recordSlowness(err)
 	}
 	if r.Acquired && lease.From(r.Sent, c.TTL).Remaining(time.Now()) <= 0 {
 		return protocol.AcquireReply{Final: r.Final}, backend.ErrLate
@@ -53,22 +52,23 @@ func (c *claim) cutoff(ctx context.Context, a backend.AcquireAttempt) time.Time 
 // try makes one attempt of a TryAcquire. Callers that split the votes hold a
 // runoff, so that one of them wins. A caller that got no vote drops out.
 func (op *operation) try() (r protocol.AcquireReply, err error) {
-	if op.tries++; op.tries == 1 {
+	if op.tries++; op.tries == 1 && op.quorum.timeout > 0 {
 		op.mu.Lock()
 		op.tryUntil = op.began.Add(2 * op.limit)
 		op.mu.Unlock()
 	}
-	maxAge := max(time.Second, 4*op.limit)
+	contested := func(e *election) bool { return e.contested(max(time.Second, 4*op.stretched())) }
 	for runoffs := 0; ; runoffs++ {
 		e := op.elect(op.quorum.nodes, false)
-		r, err = op.conclude(e, func() bool { return e.decided() && !e.contested(maxAge) })
-		if e.won() || e.yes == 0 || !e.contested(maxAge) || !op.mayRunOff(runoffs) || !op.awaitRunoff(e.ballot, runoffs) {
+		r, err = op.conclude(e, func() bool { return e.decided() && !contested(e) })
+		if e.won() || e.yes == 0 || !contested(e) || !op.mayRunOff(runoffs) || !op.awaitRunoff(e.ballot, runoffs) {
 			break
 		}
 	}
 	// With less than half a node timeout after the backoff, another attempt
 	// would blame healthy nodes.
-	r.Final = time.Until(op.tryUntil) < op.limit/2+transport.MinBackoff<<min(op.tries-1, transport.MaxAttempts-2)
+	r.Final = !op.tryUntil.IsZero() &&
+		time.Until(op.tryUntil) < op.limit/2+transport.MinBackoff<<min(op.tries-1, transport.MaxAttempts-2)
 	return r, err
 }
 
@@ -94,8 +94,10 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 
 	if op.ties++; e.lost() {
 		op.ties = 0
-	} else if isOpposed(err) && e.heard() && (e.won() || len(e.occupied) > 0) && op.ties <= maxTies {
-		r, err = protocol.AcquireReply{Sent: e.sent, Left: time.Since(e.sent) << (op.ties - 1), Revoked: e.revoked}, nil
+	} else if isOpposed(err) && e.heard() && (e.won() || len(e.occupied) > 0) && op.mayTie(e) {
+		pause := time.Since(e.sent) << (min(op.ties, maxTies) - 1)
+		// If no node refused, it is the handback that has queued the ticket.
+		r, err = protocol.AcquireReply{Sent: e.sent, Left: pause, Revoked: e.revoked, Queued: queues && e.won()}, nil
 	}
 	switch {
 	case queues && e.lastPlace() > 0:
@@ -104,6 +106,15 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 		op.unqueued++
 	}
 	return r, err
+}
+
+// mayTie reports whether e, which was neither granted nor refused, counts as
+// contention. Uneven delays cause any number of ties, so under the default timeout
+// an outage also needs a node that is down, or a lease that ends during the vote.
+func (op *operation) mayTie(e *election) bool {
+	down := func(n *node) bool { return n.health.down(op.stretched()) }
+	return op.ties <= maxTies ||
+		op.quorum.timeout == 0 && time.Since(e.sent) < op.ttl && !slices.ContainsFunc(op.quorum.nodes, down)
 }
 
 // withdraws reports whether the waiter leaves the queue to let others go first.

@@ -30,6 +30,14 @@ func (c *claim) newBallot() *ballot {
 
 func (b *ballot) grant(n *node, fence int64) { b.fences[n], b.rank = fence, min(b.rank, n.rank) }
 
+// opposed takes the votes that have arrived, and reports whether any is against.
+func (b *ballot) opposed() bool {
+	for len(b.outcomes) > 0 {
+		b.add(<-b.outcomes)
+	}
+	return b.no > 0
+}
+
 // fenceOf returns the fence that b must record. c.mu must be held.
 func (c *claim) fenceOf(b *ballot) int64 {
 	fence := c.bound + 1
@@ -44,7 +52,7 @@ func (op *operation) commit(b *ballot) (int64, error) {
 	op.mu.Lock()
 	args := protocol.RaiseArgs{Token: op.Token, Fence: op.fenceOf(b), TTL: op.ttl}
 	op.mu.Unlock()
-	var behind []*node
+	var behind, others []*node
 	recorded := 0
 	for i, n := range op.quorum.nodes {
 		switch f, voted := b.fences[n]; {
@@ -55,11 +63,23 @@ func (op *operation) commit(b *ballot) (int64, error) {
 		// vote, whose lease ends sooner.
 		case voted, b.number == 1 && b.votes[i].pending && !n.health.suspect():
 			behind = append(behind, n)
+		// Two of three nodes vote, and one of them freezes. Only a reply from the
+		// third shows that it is late, and that the quorum is not just slow.
+		case op.quorum.timeout == 0 && !n.health.suspect():
+			others = append(others, n)
 		}
 	}
 	if recorded < op.quorum.majority() {
-		r := op.send(behind, judgeDone, same(args.Request(&op.quorum.cfg, op.limit, &op.Keys)))
+		judge := func(n *node, reply string) (bool, error) {
+			done, err := protocol.ParseDone(reply)
+			return done && slices.Contains(behind, n), err
+		}
+		request := same(args.Request(&op.quorum.cfg, op.limit, &op.Keys))
+		r := op.sendWithin(op.quorum.majorityTimeout(op.ctx, op.ttl), append(behind, others...), judge, request)
 		r.yes = recorded
+		// The request may overtake a node's vote, and then fails there. On a free
+		// name, that is no reason to give up on a slower voter.
+		r.settled = func() bool { return r.winnerKnown() || b.number > 1 || b.opposed() }
 		if r.count(op.wait, r.winnerKnown); !r.won() {
 			return 0, undecided(op.ctx, r)
 		}
@@ -96,9 +116,9 @@ func (op *operation) handBack(b *ballot) *round {
 // awaitHandBacks waits for rounds, which may be nil, so that a failed call does
 // not block the next. The wait is short, since a late handback is harmless.
 func (op *operation) awaitHandBacks(rounds ...*round) {
-	limit := op.limit / 2
+	limit := op.stretched() - op.limit/2
 	if slices.ContainsFunc(op.rounds, func(r *round) bool { return r.timedOut }) {
-		limit = min(limit, 2*op.limit-time.Since(op.began))
+		limit = min(limit, 2*op.stretched()-time.Since(op.began))
 	}
 	ctx, cancel := context.WithTimeout(op.wait, limit)
 	defer cancel()
@@ -127,16 +147,16 @@ const (
 
 // mayRunOff reports whether another runoff may follow the given number.
 func (op *operation) mayRunOff(runoffs int) bool {
-	return runoffs < minRunoffs || runoffs < maxRunoffs && time.Since(op.began) < 2*op.limit
+	return runoffs < minRunoffs || runoffs < maxRunoffs && time.Since(op.began) < 2*op.stretched()
 }
 
 // awaitRunoff pauses before a split vote is repeated, and reports false if time
 // runs out. Contenders have won different nodes, so pausing by node rank
 // staggers them. A ballot and its handback together take two round trips.
 func (op *operation) awaitRunoff(b *ballot, runoffs int) bool {
-	roundTrip := min(max(time.Since(b.sent)/2, 250*time.Microsecond), op.limit)
+	roundTrip := min(max(time.Since(b.sent)/2, 250*time.Microsecond), op.stretched())
 	if b.timedOut { // the elapsed time says nothing about the healthy nodes
-		roundTrip = op.limit / 10
+		roundTrip = max(op.limit/10, (op.stretched()-op.limit)/lateFactor)
 	}
 	return transport.Sleep(op.wait, roundTrip*time.Duration((1+2*b.rank)*(1+runoffs))+rand.N(roundTrip))
 }

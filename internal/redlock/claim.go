@@ -3,7 +3,6 @@ package redlock
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
@@ -22,8 +21,6 @@ type claim struct {
 	unqueued int // consecutive attempts that left no ticket queued
 	ties     int // consecutive attempts that were neither won nor lost
 
-	slow atomic.Int32 // consecutive attempts for which a majority was too slow
-
 	// mu is held while a request is built and sent, so that nothing is sent
 	// after the claim has been closed.
 	mu       sync.Mutex
@@ -38,7 +35,7 @@ type claim struct {
 	kept     protocol.MinHold // of the release
 	leased   time.Duration    // the TTL at release, which Extend may have changed
 	replyBy  time.Time        // when the last request for a node should be done
-	tryUntil time.Time        // end of the budget for all attempts of a TryAcquire
+	tryUntil time.Time        // ends all attempts of a TryAcquire; zero without an explicit timeout
 	states   []nodeState
 
 	releases [][]*transport.Call // by attempt and node

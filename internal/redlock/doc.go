@@ -9,6 +9,13 @@
 // round that takes or keeps nodes: an election for Acquire, and a reelection for
 // Extend.
 //
+// # Timeouts
+//
+// By default, a majority gets as long as one server would, and sets the pace for
+// the other nodes; see timeout.go. A round gives up on a late node if waiting
+// would block others, as an election or a release does. Renewals and ticks block
+// nobody, so they wait for the deciding vote.
+//
 // # Fences
 //
 // Fences use the two phases of an ABD register (Attiya, Bar-Noy and Dolev,

@@ -114,6 +114,8 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 	}
 	op.mu.Unlock()
 
+	// If a node has lost its data, the lock depends on the slowest of the others.
+	r.settled = func() bool { return r.decided() || r.from != "" && r.split() }
 	// Two callers may have split the healthy nodes between their new tokens. If
 	// each kept its vote while it waited for a silent node, the other's runoff
 	// would fail too.

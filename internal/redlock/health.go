@@ -34,15 +34,27 @@ func (h *health) admit(limit time.Duration) error {
 	if h.since.IsZero() {
 		h.since = now
 	}
-	silent := now.Sub(h.since)
-	if !h.failed || silent < max(skipAfter, 2*limit) {
+	if !h.silent(limit) {
 		return nil
 	}
 	if now.Before(h.nextProbe) {
-		return &skippedError{fmt.Errorf("no answer for %s", silent.Round(time.Millisecond))}
+		return &skippedError{fmt.Errorf("no answer for %s", now.Sub(h.since).Round(time.Millisecond))}
 	}
 	h.nextProbe = now.Add(max(limit, probeInterval))
 	return nil
+}
+
+// silent reports whether the node has answered nothing for much longer than
+// limit. h.mu must be held.
+func (h *health) silent(limit time.Duration) bool {
+	return h.failed && !h.since.IsZero() && time.Since(h.since) >= max(skipAfter, 2*limit)
+}
+
+// down reports whether the node is failing, and has not merely been late.
+func (h *health) down(limit time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lastErr != nil || h.silent(limit)
 }
 
 // probeNow lets the next request through.

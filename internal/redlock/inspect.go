@@ -2,7 +2,6 @@ package redlock
 
 import (
 	"context"
-	"iter"
 	"slices"
 
 	"github.com/redislock/redislock/internal/protocol"
@@ -14,15 +13,19 @@ type survey struct {
 	*round
 	identity func(value string) string          // what the nodes must agree on
 	held     map[string][]protocol.InspectReply // by identity
+	holders  map[*node]string                   // the identity on each node that is held
 	fence    int64                              // the greatest record
 }
 
 func (q *Quorum) newSurvey(ctx context.Context, a protocol.Inspection, identity func(string) string) *survey {
-	s := &survey{identity: identity, held: make(map[string][]protocol.InspectReply)}
-	s.round = q.send(ctx, q.nodes, func(_ *node, text string) (bool, error) {
+	s := &survey{identity: identity, held: make(map[string][]protocol.InspectReply), holders: make(map[*node]string)}
+	s.round = q.send(ctx, q.majorityTimeout(ctx, 0), q.nodes, func(n *node, text string) (bool, error) {
 		reply, err := protocol.ParseInspect(text)
 		if err == nil {
 			s.record(reply)
+			if !reply.Free() {
+				s.holders[n] = identity(reply.Value)
+			}
 		}
 		return true, err
 	}, same(a.Request(&q.cfg, q.nodeTimeout(0))))
@@ -100,18 +103,19 @@ func (s *survey) sharers(h protocol.InspectReply) (all []protocol.Sharer, settle
 
 // Inspect returns the state that a majority agrees on.
 func (q *Quorum) Inspect(ctx context.Context, a protocol.Inspection) (protocol.InspectReply, error) {
-	return q.inspect(ctx, a, false)
+	reply, _, err := q.inspect(ctx, a, false)
+	return reply, err
 }
 
 // inspect implements Inspect. For a removal, a marker counts as the holder that
 // it replaced, and a shared lock needs the first fence of every working node.
-func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal bool) (reply protocol.InspectReply, err error) {
+func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal bool) (reply protocol.InspectReply, s *survey, err error) {
 	identity := protocol.Identity
 	if removal {
 		identity = func(value string) string { return protocol.Identity(protocol.WithoutMarker(value)) }
 	}
 	err = retry(ctx, func(wait context.Context) error {
-		s := q.newSurvey(ctx, a, identity)
+		s = q.newSurvey(ctx, a, identity)
 		if s.count(wait, s.conclusive); !s.conclusive() {
 			return undecided(ctx, s.round)
 		}
@@ -125,7 +129,7 @@ func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal boo
 		}
 		return nil
 	})
-	return reply, err
+	return reply, s, err
 }
 
 // retry repeats attempt after transient errors. The wait context ends when the
@@ -136,28 +140,4 @@ func retry(ctx context.Context, attempt func(wait context.Context) error) error 
 		defer stop()
 		return false, attempt(wait)
 	}))
-}
-
-// Scan yields the matching keys of every node. It tolerates failures until the
-// failed nodes could hide a lock, which takes a majority.
-func (q *Quorum) Scan(ctx context.Context, pattern string) iter.Seq2[[]string, error] {
-	return func(yield func([]string, error) bool) {
-		failed := 0
-		for _, n := range q.nodes {
-			limit := q.nodeTimeout(0)
-			if !n.health.suspect() {
-				limit = min(limit, protocol.MaxLease/transport.SetupTrips) * transport.SetupTrips
-			}
-			for keys, err := range n.Conn.ScanStrings(ctx, limit, pattern) {
-				if err != nil {
-					if failed++; failed < q.majority() && ctx.Err() == nil {
-						break
-					}
-				}
-				if !yield(keys, err) || err != nil {
-					return
-				}
-			}
-		}
-	}
 }

@@ -40,13 +40,14 @@ type outcome struct {
 }
 
 // start sends r without blocking and delivers one outcome. If the node exceeds
-// r.Timeout, the outcome is a context error and the call may stay in flight.
+// r.Timeout and is late for p, the outcome is a context error and the call may
+// stay in flight.
 //
 // The request outlives ctx: a healthy node is about to reply, and its reply
 // tells cleanup what is left to do.
-func (n *node) start(ctx context.Context, r transport.Request, outcomes chan<- outcome) *transport.Call {
+func (n *node) start(ctx context.Context, r transport.Request, p *pace, outcomes chan<- outcome) *transport.Call {
 	c := transport.NewCall(ctx, r)
-	if err := n.health.admit(r.Timeout); err != nil {
+	if err := n.health.admit(n.quorum.stretched(r.Timeout)); err != nil {
 		c.Finish("", err)
 		outcomes <- outcome{node: n, err: err}
 		return c
@@ -58,6 +59,7 @@ func (n *node) start(ctx context.Context, r transport.Request, outcomes chan<- o
 	load := n.quorum.active.Load()
 	n.timer.Watch(c, r.Timeout, func() {
 		n.awaitBacklog(ctx, r.Timeout, max(load, n.quorum.active.Load()))
+		p.awaitLate(ctx)
 		if !delivered.Swap(true) {
 			n.health.record(context.DeadlineExceeded)
 			cancel() // drops the request unless it was written
@@ -73,7 +75,9 @@ func (n *node) start(ctx context.Context, r transport.Request, outcomes chan<- o
 		cancel()
 	}
 	send := func() {
-		sent := n.Conn.Start(ctx, c.Request)
+		request := c.Request
+		request.Timeout = p.limit // the socket's deadline derives from it
+		sent := n.Conn.Start(ctx, request)
 		sent.WhenDone(func() { finish(sent.Reply, sent.Err) })
 	}
 
@@ -81,7 +85,7 @@ func (n *node) start(ctx context.Context, r transport.Request, outcomes chan<- o
 		send()
 		return c
 	}
-	n.identify(ctx, r.Timeout, func(err error) {
+	n.identify(ctx, p.limit, func(err error) {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			finish("", &skippedError{err})
 		} else {
@@ -112,10 +116,10 @@ func (n *node) awaitBacklog(ctx context.Context, limit time.Duration, calls int6
 // describe returns err, the outcome of c, with the node's name. A timeout or a
 // skip also gets the node's last error, because go-redis dials several times
 // before it reports the cause.
-func (n *node) describe(err error, c *transport.Call) error {
+func (n *node) describe(err error, c *transport.Call, limit time.Duration) error {
 	vague := own.As(err, new(*skippedError))
 	if transport.IsContextError(err) {
-		err, vague = c.TimedOut(min(c.Request.Timeout, time.Since(c.Sent)), n.Conn), true
+		err, vague = c.TimedOut(min(limit, time.Since(c.Sent)), n.Conn), true
 	}
 	if last := n.health.lastError(); vague && last != nil && !own.Is(err, last) {
 		return fmt.Errorf("%s: %w; before that: %w", n, err, last)

@@ -74,9 +74,21 @@ func (op *operation) end() {
 	}()
 }
 
-// send starts a round that Drain waits for.
+// stretched returns the operation's node timeout, at the majority's present pace.
+func (op *operation) stretched() time.Duration { return op.quorum.stretched(op.limit) }
+
+// send starts a round that Drain waits for. A round to only some of the nodes
+// may never hear a majority, so it goes by the last one.
 func (op *operation) send(to []*node, judge judge, request func(*node) transport.Request) *round {
-	r := op.quorum.send(op.ctx, to, judge, request)
+	if len(to) < len(op.quorum.nodes) {
+		return op.sendWithin(op.stretched(), to, judge, request)
+	}
+	return op.sendWithin(op.quorum.majorityTimeout(op.ctx, op.ttl), to, judge, request)
+}
+
+// sendWithin is like send, with the given limit for the majority.
+func (op *operation) sendWithin(limit time.Duration, to []*node, judge judge, request func(*node) transport.Request) *round {
+	r := op.quorum.send(op.ctx, limit, to, judge, request)
 	op.rounds = append(op.rounds, r)
 	return r
 }

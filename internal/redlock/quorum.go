@@ -11,13 +11,6 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// The default node timeout is a fraction of the TTL, within bounds.
-const (
-	minNodeTimeout     = 5 * time.Millisecond
-	maxNodeTimeout     = 50 * time.Millisecond
-	nodeTimeoutsPerTTL = 20
-)
-
 // A Server is a member of a quorum.
 type Server struct {
 	Addr   string // may be empty
@@ -35,6 +28,8 @@ type Quorum struct {
 	nodes   []*node
 	runIDs  runIDs
 	active  atomic.Int64 // operations whose callers are waiting
+
+	roundTrip atomic.Int64 // how long the last majority took, as a time.Duration
 }
 
 // New returns the backend for a majority of servers. A zero timeout selects
@@ -58,21 +53,6 @@ func (q *Quorum) majority() int { return len(q.nodes)/2 + 1 }
 
 // minority returns how many nodes a majority can do without.
 func (q *Quorum) minority() int { return len(q.nodes) - q.majority() }
-
-// nodeTimeout returns how long a node may take to answer a request for a lease
-// of ttl, which is 0 if the request sets no lease.
-func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
-	switch {
-	case q.timeout > 0:
-		return q.timeout
-	case ttl == 0:
-		return maxNodeTimeout
-	}
-	return min(max(ttl/nodeTimeoutsPerTTL, minNodeTimeout), maxNodeTimeout)
-}
-
-// Timeout returns the node timeout for long leases.
-func (q *Quorum) Timeout() time.Duration { return q.nodeTimeout(0) }
 
 // Coalesce lets the next n requests share a round trip to each node.
 func (q *Quorum) Coalesce(n int) {

@@ -19,7 +19,6 @@ const maxLinger = 5 * time.Millisecond
 func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol.ReleaseReply, error) {
 	op := c.begin(ctx, 0, cutoffFor(ctx))
 	defer op.end()
-	op.allowForSlowness()
 	revoked := false
 	r := op.vacate(a, func(n *node, text string) (bool, error) {
 		reply, err := protocol.ParseRelease(text)
@@ -50,7 +49,7 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 				}
 			}
 			if transport.MaybeStale(err) { // likewise for the retries, which follow at once
-				time.Sleep(min(op.limit, cleanup.AttemptTimeout))
+				time.Sleep(min(op.stretched(), cleanup.AttemptTimeout))
 			}
 			op.sweep(r)
 		}
@@ -64,7 +63,6 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 			err = undecided(ctx, r)
 		}
 	}
-	op.recordSlowness(err)
 	return reply, err
 }
 

@@ -10,34 +10,43 @@ import (
 // Remove succeeds once the holder has lost its majority. Markers that an
 // earlier attempt left on some nodes count as the same holder.
 //
-// If a node is silent, all are asked twice. An extension in flight may lead the
-// holder to retake a free node, which with the silent one could be a majority.
-func (q *Quorum) Remove(ctx context.Context, a protocol.Removal) (was protocol.InspectReply, err error) {
-	was, err = q.inspect(ctx, protocol.Inspection{Keys: &a.Keys}, true)
+// The holder has nodes 1 and 2, and is about to retake the free node 3. If the
+// removal reaches only 1 and 3, the holder ends up with a majority again. So if a
+// node is silent, all are asked a second time. A slow holder may retake its node
+// later still, so that pass must also reach enough nodes that had the lock.
+func (q *Quorum) Remove(ctx context.Context, a protocol.Removal) (protocol.InspectReply, error) {
+	was, s, err := q.inspect(ctx, protocol.Inspection{Keys: &a.Keys}, true)
 	if err != nil || !was.Removable() {
 		return was, err
 	}
-	all, err := q.remove(ctx, a, was.Target())
+	holder := s.identity(was.Value)
+	hadLock := func(n *node, reply string) (bool, error) {
+		done, err := protocol.ParseDone(reply)
+		if done {
+			s.holders[n] = holder
+		}
+		id, held := s.holders[n]
+		return held && id == holder, err
+	}
+	request := a.Request(&q.cfg, q.nodeTimeout(0), was.Target())
+	all, err := q.remove(ctx, request, hadLock, 0)
 	if err == nil && !all {
-		transport.Sleep(ctx, 2*q.nodeTimeout(0))
-		_, err = q.remove(ctx, a, was.Target())
+		transport.Sleep(ctx, 2*q.stretched(q.nodeTimeout(0)))
+		_, err = q.remove(ctx, request, hadLock, q.minority()+1)
 	}
 	return was, err
 }
 
-// remove removes target and reports whether every node replied. A node counts
-// even if it had another holder or none.
-func (q *Quorum) remove(ctx context.Context, a protocol.Removal, target string) (all bool, err error) {
-	replied := func(_ *node, reply string) (bool, error) {
-		_, err := protocol.ParseDone(reply)
-		return true, err
-	}
+// remove sends request until a majority has replied, with at least need votes in
+// favor. It reports whether every node replied.
+func (q *Quorum) remove(ctx context.Context, request transport.Request, judge judge, need int) (all bool, err error) {
 	err = retry(ctx, func(wait context.Context) error {
-		r := q.send(ctx, q.nodes, replied, same(a.Request(&q.cfg, q.nodeTimeout(0), target)))
-		if r.count(wait, r.exhausted); !r.won() {
+		r := q.send(ctx, q.majorityTimeout(ctx, 0), q.nodes, judge, same(request))
+		r.settled = func() bool { return r.heard() && r.yes >= need }
+		if r.count(wait, func() bool { return r.settled() && r.exhausted() }); !r.settled() {
 			return undecided(ctx, r)
 		}
-		all = r.yes == len(q.nodes)
+		all = r.yes+r.no == len(q.nodes)
 		return nil
 	})
 	return all, err

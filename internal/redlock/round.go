@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"context"
+	"time"
 
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
@@ -15,7 +16,13 @@ type round struct {
 	outcomes chan outcome
 	votes    []vote // by node
 
+	pace pace
+	// settled, if set, reports whether the round can do without the remaining
+	// votes. Until then no node is late, even if a majority has answered.
+	settled func() bool
+
 	pending, yes, no int
+	stale            int  // requests that met a dead connection
 	cutShort         bool // counting stopped before all nodes replied
 	timedOut         bool // a node exceeded its timeout
 }
@@ -33,11 +40,12 @@ type vote struct {
 	err     error
 }
 
-// send starts a round without blocking.
-func (q *Quorum) send(ctx context.Context, to []*node, judge judge, request func(*node) transport.Request) *round {
+// send starts a round without blocking. Its majority has limit to answer.
+func (q *Quorum) send(ctx context.Context, limit time.Duration, to []*node, judge judge, request func(*node) transport.Request) *round {
 	r := &round{quorum: q, judge: judge, outcomes: make(chan outcome, len(to)), votes: make([]vote, len(q.nodes)), pending: len(to)}
+	r.pace = pace{began: time.Now(), limit: limit, known: make(chan struct{})}
 	for _, n := range to {
-		r.votes[n.index] = vote{call: n.start(ctx, request(n), r.outcomes), pending: true}
+		r.votes[n.index] = vote{call: n.start(ctx, request(n), &r.pace, r.outcomes), pending: true}
 	}
 	return r
 }
@@ -62,7 +70,7 @@ func (r *round) count(ctx context.Context, enough func() bool) {
 	}
 }
 
-// finish takes the remaining votes, which the node timeout bounds.
+// finish takes the remaining votes, which the timeouts bound.
 func (r *round) finish() { r.count(context.Background(), r.complete) }
 
 func (r *round) add(o outcome) {
@@ -74,6 +82,8 @@ func (r *round) add(o outcome) {
 	v.pending, v.against, v.err = false, err == nil && !yes, err
 	r.pending--
 	switch {
+	case transport.MaybeStale(err):
+		r.stale++
 	case err != nil:
 		r.timedOut = r.timedOut || transport.IsContextError(err)
 	case yes:
@@ -81,6 +91,19 @@ func (r *round) add(o outcome) {
 	default:
 		r.no++
 	}
+	if r.pace.late.IsZero() && r.setsPace() {
+		r.quorum.roundTrip.Store(int64(r.pace.set()))
+	}
+}
+
+// setsPace reports whether the remaining nodes must keep up with those that have
+// answered. A dead connection counts as an answer. The caller will try the next
+// one at once, and must not wait for a frozen node each time.
+func (r *round) setsPace() bool {
+	if r.stale > 0 {
+		return r.yes+r.no+r.stale >= r.quorum.majority()
+	}
+	return r.heard() && (r.settled == nil || r.settled())
 }
 
 func (r *round) complete() bool { return r.pending == 0 }
@@ -125,7 +148,7 @@ func (r *round) failure() *Error {
 		if v.err == nil {
 			continue
 		}
-		e.causes = append(e.causes, q.nodes[i].describe(v.err, v.call))
+		e.causes = append(e.causes, q.nodes[i].describe(v.err, v.call, r.pace.limit))
 		if transport.IsContextError(v.err) {
 			continue
 		}

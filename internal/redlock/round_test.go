@@ -58,7 +58,7 @@ func newQuorum(servers ...*fakeServer) (*Quorum, error) {
 // startRound starts a round in which the reply "yes" is a vote in favor.
 func startRound(t *testing.T, q *Quorum, timeout time.Duration) *round {
 	judge := func(_ *node, reply string) (bool, error) { return reply == "yes", nil }
-	return q.send(t.Context(), q.nodes, judge, same(transport.NewScript("return 1\n").Request(timeout, []any{"key"})))
+	return q.send(t.Context(), timeout, q.nodes, judge, same(transport.NewScript("return 1\n").Request(timeout, []any{"key"})))
 }
 
 func TestRoundIsDecidedEarly(t *testing.T) {
@@ -141,4 +141,17 @@ func TestNewRejectsDuplicateRunID(t *testing.T) {
 	require.ErrorContains(t, err, "by its run id")
 	_, err = newQuorum(&fakeServer{id: ""}, &fakeServer{id: ""}, &fakeServer{id: "1"})
 	require.NoError(t, err, "servers without a run ID are trusted")
+}
+
+func TestLateNodeIsDownOnlyAfterSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h health
+		h.record(context.DeadlineExceeded) // of a request that a later one has overtaken
+		require.False(t, h.down(maxNodeTimeout))
+		require.NoError(t, h.admit(maxNodeTimeout))
+		time.Sleep(skipAfter)
+		require.True(t, h.down(maxNodeTimeout))
+		h.record(nil)
+		require.False(t, h.down(maxNodeTimeout))
+	})
 }

@@ -24,7 +24,8 @@ func (q *Quorum) Tick(ctx context.Context, a protocol.TickArgs) (protocol.TickRe
 	}
 	q.active.Add(1)
 	defer q.active.Add(-1)
-	r := q.send(ctx, q.nodes, held, same(a.Request(&q.cfg, q.nodeTimeout(0))))
+	r := q.send(ctx, q.majorityTimeout(ctx, a.Spec.TTL/3), q.nodes, held, same(a.Request(&q.cfg, q.nodeTimeout(0))))
+	r.settled = r.decided
 	switch r.count(ctx, r.decided); {
 	case r.lost():
 		return protocol.TickReply{}, nil
@@ -51,7 +52,7 @@ func (q *Quorum) LastTick(ctx context.Context, keys *protocol.Keys) (protocol.Ti
 		return true, err
 	}
 	err := retry(ctx, func(wait context.Context) error {
-		r := q.send(ctx, q.nodes, read, same(protocol.LastTickRequest(&q.cfg, q.nodeTimeout(0), keys)))
+		r := q.send(ctx, q.majorityTimeout(ctx, 0), q.nodes, read, same(protocol.LastTickRequest(&q.cfg, q.nodeTimeout(0), keys)))
 		if r.count(wait, r.winnerKnown); !r.won() {
 			return undecided(ctx, r)
 		}

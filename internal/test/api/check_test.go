@@ -79,13 +79,15 @@ func TestCheckComparesRoundTripsToNodeTimeout(t *testing.T) {
 			}
 			require.Equal(t, want, codes, "%v", findings)
 		}
-		expect(true, nil)
+		expect(true, nil, fixedTimeout)
 		a.SetRTT(30 * time.Millisecond)
-		expect(true, []string{"latency"})
+		expect(true, []string{"latency"}, fixedTimeout)
 		a.SetRTT(80 * time.Millisecond)
-		expect(true, []string{"latency", "unavailable"})
+		expect(true, []string{"latency", "unavailable"}, fixedTimeout)
+		expect(true, nil)
 		b.Net.Down()
-		expect(false, []string{"latency", "unavailable", "unavailable"})
+		expect(false, []string{"latency", "unavailable", "unavailable"}, fixedTimeout)
+		expect(true, []string{"unavailable"})
 		expect(true, []string{"unavailable"}, redislock.WithNodeTimeout(time.Second))
 	})
 }

@@ -56,7 +56,10 @@ func TestQuorumNodeStateCombinations(t *testing.T) {
 					if n > 5 && i%4 != 0 {
 						continue
 					}
-					q.tryIn(states, fmt.Sprint(states))
+					q.tryIn(states, fmt.Sprint(states), fixedTimeout)
+					if count(states, stateFree) > n/2 || count(states, stateTaken) > n/2 {
+						q.tryIn(states, fmt.Sprint(states, " by default")) // a minority costs no more
+					}
 				}
 			})
 		})
@@ -64,10 +67,10 @@ func TestQuorumNodeStateCombinations(t *testing.T) {
 }
 
 // tryIn checks TryAcquire against nodes in the given states.
-func (q *fakeQuorum) tryIn(states []nodeState, name string) {
+func (q *fakeQuorum) tryIn(states []nodeState, name string, opts ...redislock.Option) {
 	t, majority := q.t, len(states)/2+1
 	key := "lock:" + name
-	q.Locker = q.locker() // it is connected; the bound below excludes connection setup
+	q.Locker = q.locker(opts...) // it is connected; the bound below excludes connection setup
 	for i, s := range states {
 		s.begin(q.nodes[i], key)
 	}

@@ -158,6 +158,7 @@ func TestQuorumLosesLockInTimeWithoutMajority(t *testing.T) {
 // only once a majority is safe from that.
 func TestQuorumExtendAllowsForLateExtend(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.Locker = q.locker(fixedTimeout)
 		lock := q.acquire("a", time.Minute)
 		arrive := []func(){q.nodes[1].Net.Delay(opExtend), q.nodes[2].Net.Delay(opExtend)}
 		require.NoError(t, lock.Extend(t.Context(), 10*time.Second), "the second try")

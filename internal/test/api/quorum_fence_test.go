@@ -122,6 +122,7 @@ func TestFenceRecordLivesForItsLeadUpToADay(t *testing.T) {
 
 func TestQuorumAcquireRequiresWriteBack(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.Locker = q.locker(fixedTimeout)
 		q.setClocks(0, time.Second, 2*time.Second)
 		for _, r := range q.nodes {
 			for range 10 { // an executed request would count for the next attempt

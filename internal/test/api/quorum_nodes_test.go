@@ -83,6 +83,7 @@ func TestQuorumReturnsServerErrors(t *testing.T) {
 // The first attempt stalls in its first phase, and the second in its second.
 func TestQuorumTryAcquireEndsWithinTwoTimeouts(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.Locker = q.locker(fixedTimeout)
 		q.setClocks(0, time.Second, 2*time.Second)
 		q.nodes[2].Net.Down()
 		q.nodes[1].Net.Fail(opAcquire, memnet.LoseReply, 1)

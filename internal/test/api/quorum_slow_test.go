@@ -45,8 +45,8 @@ func TestQuorumAcquireReportsSilentMajority(t *testing.T) {
 		opts  []redislock.Option
 		limit time.Duration
 	}{
-		"default timeout":  {nil, 5 * time.Second},
-		"explicit timeout": {[]redislock.Option{redislock.WithNodeTimeout(nodeTimeout)}, 12 * nodeTimeout},
+		"default timeout":  {nil, 16 * time.Second}, // as for one server
+		"explicit timeout": {[]redislock.Option{fixedTimeout}, 12 * nodeTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {

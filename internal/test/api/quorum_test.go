@@ -27,6 +27,9 @@ type fakeQuorum struct {
 // nodeTimeout is the default for a TTL of a second or more.
 const nodeTimeout = 50 * time.Millisecond
 
+// fixedTimeout limits every node, also while no majority has answered.
+var fixedTimeout = redislock.WithNodeTimeout(nodeTimeout)
+
 func inQuorum(t *testing.T, n int, test func(t *testing.T, q *fakeQuorum)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -21,6 +21,7 @@ const (
 	overloadWorld worldKind = "overload" // calls with deadlines arrive too fast
 	stallWorld    worldKind = "stall"    // they arrive slowly, but one holder outlasts them
 	outageWorld   worldKind = "outage"   // Redis is busy for much of a lease
+	slowWorld     worldKind = "slow"     // every reply is slow, and nothing else is wrong
 	setsWorld     worldKind = "sets"     // all workers try one set at once
 	standbyWorld  worldKind = "standby"  // processes share a scheduled job and an election
 	recoveryWorld worldKind = "recovery" // a load that fits is disturbed, and then left alone
@@ -30,6 +31,7 @@ const (
 var rotation = []worldKind{
 	mixedWorld, setsWorld, orderWorld, outageWorld, recoveryWorld, shutdownWorld, operatorWorld, hotWorld,
 	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld, standbyWorld, recoveryWorld,
+	slowWorld,
 }
 
 var scenarios = map[worldKind]struct {
@@ -47,6 +49,7 @@ var scenarios = map[worldKind]struct {
 	overloadWorld: {(*plan).overload, (*worker).runArrivals},
 	stallWorld:    {(*plan).stall, (*worker).runArrivals},
 	outageWorld:   {(*plan).outage, (*worker).runLoop},
+	slowWorld:     {(*plan).slow, (*worker).runFaultless},
 	setsWorld:     {(*plan).sets, (*worker).runRaces},
 	standbyWorld:  {(*plan).standby, (*worker).runStandby},
 	recoveryWorld: {(*plan).recovery, (*worker).runSteady},
@@ -150,7 +153,7 @@ func (p *plan) flaky(r rng) {
 	for _, kind := range kinds {
 		f := fault{Kind: kind, Length: p.Length, Process: all, Server: all, Strength: r.Float64() / 2}
 		if p.Deployment == quorum && kind == faultSlow {
-			f.Server = 0 // a slow majority would grant nothing
+			f.Server = pick(r, 0, all)
 		}
 		p.Faults = append(p.Faults, f)
 	}
@@ -181,9 +184,7 @@ func (p *plan) reshard(r rng) {
 func (p *plan) operator(r rng) {
 	p.deploy(r, single, single, quorum, cluster)
 	p.mixModes(r)
-	if p.Deployment != quorum { // its node timeout needs a fast network
-		p.Latency = r.between(5*time.Millisecond, 40*time.Millisecond)
-	}
+	p.Latency = r.between(5*time.Millisecond, 40*time.Millisecond)
 	hold := r.between(10*p.Latency, time.Second)
 	p.Length, p.Work = 40*hold, 40*hold
 	p.addProcesses(r, 2+r.IntN(3), processPlan{Workers: 3, Pause: 4 * hold, Hold: hold, TTL: 10 * hold})
@@ -277,6 +278,15 @@ func (p *plan) outage(r rng) {
 	for at := ttl; at < p.Length; at += ttl + r.upTo(ttl) {
 		p.Faults = append(p.Faults, fault{Kind: faultBusy, Start: at, Length: ttl/2 + r.upTo(ttl/2), Process: all, Server: all})
 	}
+}
+
+func (p *plan) slow(r rng) {
+	p.deploy(r, single, quorum, quorum, quorum, cluster)
+	p.mixModes(r)
+	p.Latency = r.between(30*time.Millisecond, 300*time.Millisecond)
+	ttl := r.between(20*p.roundTrip(), 30*time.Second)
+	p.Names, p.Length = pick(r, 1, 8), 8*ttl
+	p.addProcesses(r, 1+r.IntN(3), processPlan{Workers: 3, Pause: ttl, Hold: 2 * ttl, TTL: ttl})
 }
 
 func (p *plan) sets(r rng) {

@@ -21,6 +21,16 @@ func (w *worker) runLoop() {
 	}
 }
 
+// runFaultless is like runLoop, but no call may fail and no lock may be lost.
+func (w *worker) runFaultless() {
+	for sleep(w.ctx, w.rng.upTo(w.plan.Pause)) {
+		r, length := w.newRequest(w.plan.TTL), w.rng.upTo(w.plan.Hold)
+		if err := w.withLock(w.ctx, r, func(ctx context.Context) { sleep(ctx, length) }); err != nil && w.ctx.Err() == nil {
+			w.checker.report(r.names[0], "%s fails although Redis is only slow: %v", w.id, err)
+		}
+	}
+}
+
 // dieHolding occupies a permit until its lease ends, as a crashed holder does.
 func (w *worker) dieHolding(r request) {
 	if h := w.acquire(w.ctx, r); h != nil {
