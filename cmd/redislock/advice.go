@@ -140,7 +140,7 @@ func (s *servers) advise(err error) error {
 	case !errors.As(err, &network):
 	case s.cluster || s.sentinel != "":
 		return fmt.Errorf("%s can be reached: check that the announced address of each primary can be, too", s)
-	case len(s.addresses) > 1 && network.Timeout():
+	case len(s.addresses) > 1 && s.nodeTimeout.given && network.Timeout():
 		return errors.New("if the servers are slow or far away, raise -node-timeout")
 	}
 	return nil

@@ -2,6 +2,7 @@ package main
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,4 +39,16 @@ func TestCheckMasksPasswordInPrefix(t *testing.T) {
 		require.NotContains(t, printed, "secret", rule)
 		require.Contains(t, printed, "redis://xxxxx@", rule)
 	}
+}
+
+func TestCheckPassesOnDistantQuorum(t *testing.T) {
+	t.Parallel()
+	url := ""
+	for _, server := range redisserver.StartMany(t, 3) {
+		relay := redisserver.NewRelay(t, server.Addr())
+		relay.Delay(70 * time.Millisecond)
+		url += " " + relay.Addr()
+	}
+	p := invoke(t, url, "check")
+	require.Zero(t, p.wait(), "%s%s", &p.stdout, &p.stderr)
 }

@@ -51,7 +51,7 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 	flags.Func("replicas", "count a lease only once `N` replicas have acknowledged it; with fewer,\n"+
 		"nothing is granted and held locks run out. For run and check; not on a quorum.", s.setReplicas)
 	flags.Var(&s.nodeTimeout, "node-timeout", "wait at most `DURATION` for each server of a quorum\n"+
-		"(default: 1s, or a sixth of -ttl if that is shorter)")
+		"(default: a majority gets as long as a single server would)")
 }
 
 // leaseFlags defines the flags of run that most users need.

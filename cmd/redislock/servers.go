@@ -55,11 +55,11 @@ func (s *servers) connect(ctx context.Context, ttl time.Duration, retry retryFun
 	if err != nil {
 		return nil, err
 	}
-	// The library's default node timeout suits a service next to its servers.
-	// A command may run anywhere, and prefers a slow answer to none.
-	nodeTimeout := cmp.Or(s.nodeTimeout.value, min(max(ttl/6, 5*time.Millisecond), time.Second))
+	if s.nodeTimeout.given {
+		opts = append(opts, redislock.WithNodeTimeout(s.nodeTimeout.value))
+	}
 	opts = append([]redislock.Option{
-		redislock.WithPrefix(s.prefix), redislock.WithNodeTimeout(nodeTimeout),
+		redislock.WithPrefix(s.prefix),
 		redislock.WithStrictReplicas(s.replicas, replicaTimeout(clients[0], ttl)),
 		redislock.WithLogger(nil), // the command words its own messages
 	}, opts...)

@@ -104,6 +104,24 @@ func TestDistantQuorum(t *testing.T) {
 	}
 }
 
+func TestQuorumOutlastsStallOfEveryServer(t *testing.T) {
+	t.Parallel()
+	var replies []*redisserver.Rule
+	url := ""
+	for range 3 {
+		relay := redisserver.NewRelay(t, startMock(t, nil).Addr())
+		replies = append(replies, relay.Always(anyScript, redisserver.HoldReply))
+		url += " " + relay.Addr()
+	}
+	p := start(t, url, "run", "-try", "a", "--", "true")
+	require.Eventually(t, func() bool { return replies[0].Count() > 0 }, waitTimeout, pollInterval)
+	time.Sleep(3 * time.Second) // within the read timeout of a single server
+	for _, reply := range replies {
+		reply.Release()
+	}
+	require.Zero(t, p.wait(), "%s", &p.stderr)
+}
+
 func TestSignalDuringAcquisitionLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	server := startMock(t, nil)
