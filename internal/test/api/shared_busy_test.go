@@ -39,8 +39,8 @@ func visitFor(t *testing.T, lk *redislock.Locker, hold time.Duration, opts ...re
 	return v
 }
 
-// keepBusy makes n visits, one in each busyGap.
-func keepBusy(t *testing.T, lk *redislock.Locker, n int, hold time.Duration, mode redislock.AcquireOption) []visit {
+// visitSteadily makes n visits, one in each busyGap.
+func visitSteadily(t *testing.T, lk *redislock.Locker, n int, hold time.Duration, mode redislock.AcquireOption) []visit {
 	visits := make([]visit, n)
 	fakeredis.Concurrently(n, func(i int) {
 		time.Sleep(time.Duration(i) * busyGap)
@@ -73,7 +73,7 @@ func TestBusyProcessGetsFreePermitInOneRequest(t *testing.T) {
 		lk := r.locker()
 		prepareBusy(t, []*fakeRedis{r}, lk)
 		before := r.Requests(opAcquire)
-		trips := meanTrips(keepBusy(t, lk, calls, 3*busyRTT, roomyModes["permit"])[calls/2:])
+		trips := meanTrips(visitSteadily(t, lk, calls, 3*busyRTT, roomyModes["permit"])[calls/2:])
 		t.Logf("%.2f round trips", trips)
 		require.Less(t, trips, 1.8)
 		require.Equal(t, calls, r.Requests(opAcquire)-before)
@@ -95,7 +95,7 @@ func TestWriterInterruptsBusyProcessOnlyBriefly(t *testing.T) {
 				before := nodes[0].Requests(opAcquire)
 				written := make(chan visit, 1)
 				time.AfterFunc(8*busyRTT, func() { written <- visitFor(t, writer, 0) })
-				visits := keepBusy(t, lk, calls, busyRTT, mode)
+				visits := visitSteadily(t, lk, calls, busyRTT, mode)
 				w := <-written
 
 				for i, v := range visits {
@@ -128,7 +128,7 @@ func TestBusyProcessFillsSemaphoreInOrder(t *testing.T) {
 				time.AfterFunc(time.Second/2, func() {
 					assert.LessOrEqual(t, r.Requests(opAcquire)-before, limit+5, "only the first waiter checks")
 				})
-				visits := keepBusy(t, lk, 2*limit+8, time.Second, redislock.WithLimit(limit))
+				visits := visitSteadily(t, lk, 2*limit+8, time.Second, redislock.WithLimit(limit))
 				for i, v := range visits {
 					assert.Equal(t, i < limit, v.waited < time.Second/2, "call %d waited %v", i, v.waited)
 					if i >= limit {
@@ -150,7 +150,7 @@ func TestTryGetsFreePermitInBusyProcess(t *testing.T) {
 			_, err := lk.TryAcquire(t.Context(), "a", time.Minute, mode)
 			tried <- err
 		})
-		keepBusy(t, lk, 70, busyRTT, mode)
+		visitSteadily(t, lk, 70, busyRTT, mode)
 		require.NoError(t, <-tried, "long after the writer")
 	})
 }
