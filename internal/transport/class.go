@@ -231,7 +231,7 @@ func Shareable(err error) error {
 	case own.As(err, &t) && t.shareable:
 		return t
 	case own.As(err, &op):
-		return op
+		return explainDial(op)
 	case own.As(err, &certificate):
 		return certificate
 	case own.As(err, &reply) && (Classify(err).Has(common) || !IsServerReply(reply)):

@@ -98,8 +98,8 @@ const ReplyDone = "done"
 
 // settle stores the result of the command.
 func (cmd *NoRetryCmd) settle(tripErr error) {
-	cmd.SetErr(nameUnknownMaster(cmd.Err()))
-	cmd.reply, cmd.err = cmd.result(nameUnknownMaster(tripErr))
+	cmd.SetErr(explainDial(cmd.Err()))
+	cmd.reply, cmd.err = cmd.result(explainDial(tripErr))
 }
 
 // result returns the reply of a script. tripErr is the error of the whole round

@@ -1,6 +1,9 @@
 package transport
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // A Conn sends requests through an Engine and waits for their replies.
 type Conn struct{ Engine }
@@ -52,7 +55,8 @@ func (conn Conn) callerError(ctx context.Context, err error, c *Call) error {
 	case ctx.Err() != nil:
 		return ContextError(ctx)
 	}
-	return c.TimedOut(c.Request.Timeout, conn)
+	// The client may have given up sooner, for example in a TLS handshake.
+	return c.TimedOut(min(c.Request.Timeout, time.Since(c.Sent)), conn)
 }
 
 // SendWithRetry is like Send, but retries transient failures. The request must

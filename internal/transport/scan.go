@@ -39,6 +39,7 @@ func (conn Conn) ScanStrings(ctx context.Context, limit time.Duration, pattern s
 // uses a goroutine because go-redis does not return when ctx is canceled.
 func Read[T any](ctx context.Context, conn Conn, limit time.Duration, f func(context.Context) (T, error)) (result T, err error) {
 	err = Retry(ctx, func(bool) (stop bool, err error) {
+		began := time.Now()
 		bounded, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		type outcome struct {
@@ -48,7 +49,7 @@ func Read[T any](ctx context.Context, conn Conn, limit time.Duration, f func(con
 		done := make(chan outcome, 1)
 		go Recover(func() {
 			result, err := f(ClientContext(bounded, limit))
-			done <- outcome{result, nameUnknownMaster(err)}
+			done <- outcome{result, explainDial(err)}
 		}, func(err *PanicError) { done <- outcome{err: err} })
 		select {
 		case o := <-done:
@@ -63,7 +64,7 @@ func Read[T any](ctx context.Context, conn Conn, limit time.Duration, f func(con
 		case ctx.Err() != nil:
 			return false, ContextError(ctx)
 		}
-		return false, NoReply(limit)
+		return false, NoReply(min(limit, time.Since(began)))
 	})
 	return result, WithContextError(ctx, err)
 }

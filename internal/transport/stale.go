@@ -139,7 +139,7 @@ func Command[C redis.Cmder](ctx context.Context, on Processor, newCmd func() C) 
 	var pool StalePool
 	for {
 		cmd := newCmd()
-		err := on.Process(ctx, cmd)
+		err := explainDial(on.Process(ctx, cmd))
 		if cmd, ok := any(cmd).(*NoRetryCmd); ok {
 			err = cmd.markUnsent(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -103,4 +104,61 @@ func TestAdvisedClientKeepsLockBehindSilentPool(t *testing.T) {
 			}))
 		})
 	}
+}
+
+func TestDialTimeoutKeepsItsCause(t *testing.T) {
+	for name, fromStart := range map[string]bool{"from the start": true, "later": false} {
+		onEachBackend(t, name, func(t *testing.T, nodes []*fakeRedis, _ func() *redislock.Locker) {
+			check := func(_ any, err error) {
+				t.Helper()
+				assert.ErrorContains(t, err, "lookup redis.test: i/o timeout")
+				assert.ErrorAs(t, err, new(*net.DNSError))
+				assert.NotErrorIs(t, err, context.DeadlineExceeded, "the caller's context is live")
+			}
+			var rt route
+			rt.dnsDown.Store(fromStart)
+			// go-redis tells the cause only to a request that outlasts the dial, and
+			// Inspect and List wait for a second.
+			lk := lockerOfClients(t, rt.connect(nodes, 900*time.Millisecond, time.Second))
+			if !fromStart {
+				lock := nodes[0].acquireWith(lk, "a", advisedTTL, redislock.WithWatchdog())
+				rt.dnsDown.Store(true)
+				requireLost(t, lock, advisedTTL)
+				assert.ErrorContains(t, lock.Err(), "lookup redis.test")
+			}
+			check(lk.TryAcquire(t.Context(), "b", advisedTTL))
+			fakeredis.Concurrently(3, func(int) { check(lk.Acquire(t.Context(), "b", advisedTTL)) })
+			check(lk.Inspect(t.Context(), "b"))
+			check(lk.Check(t.Context()))
+			for info, err := range lk.List(t.Context(), "") {
+				check(info, err)
+			}
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			_, err := lk.TryAcquire(ctx, "b", advisedTTL)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+
+			rt.dnsDown.Store(false)
+			time.Sleep(time.Minute)
+			require.NoError(t, lk.WithLock(t.Context(), "b", advisedTTL, doNothing))
+		})
+	}
+}
+
+// A TLS handshake that times out returns the bare error of its context.
+func TestDialTimeoutWithoutCauseReportsTimeTaken(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		lk := r.lockerOn(r.Connect(func(o *redis.Options) {
+			o.DialTimeout, o.DialerRetries = time.Second, 1
+			o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+		}))
+		_, err := lk.TryAcquire(t.Context(), "a", advisedTTL)
+		require.ErrorContains(t, err, "within 1s: no connection was made")
+		_, err = lk.Check(t.Context())
+		require.ErrorContains(t, err, "within 1s")
+	})
 }

@@ -1,0 +1,31 @@
+package transport
+
+import (
+	"errors"
+	"net"
+
+	"github.com/redislock/redislock/internal/own"
+)
+
+// A dialTimeout is the error of a dial or a DNS lookup that has used up the
+// client's DialTimeout. Package net makes that error match
+// context.DeadlineExceeded, so it would pass for the end of a request's own
+// context, and be replaced. A dialTimeout shows it only through its text and As.
+type dialTimeout struct{ err error }
+
+func (e *dialTimeout) Error() string      { return e.err.Error() }
+func (e *dialTimeout) Timeout() bool      { return true }
+func (e *dialTimeout) As(target any) bool { return errors.As(e.err, target) }
+
+// explainDial replaces the errors of a failed dial that would be misread, and
+// returns any other error unchanged.
+func explainDial(err error) error {
+	if err == nil {
+		return nil
+	}
+	err = nameUnknownMaster(err)
+	if IsContextError(err) && IsTimeout(err) && (isDialError(err) || own.As(err, new(*net.DNSError))) {
+		return &dialTimeout{err}
+	}
+	return err
+}
