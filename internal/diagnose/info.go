@@ -37,6 +37,9 @@ func (i info) standalone() bool { return i["cluster_enabled"] == "0" }
 func (i info) writesWhenCutOff() bool {
 	replicas, _ := strconv.Atoi(i["connected_slaves"])
 	_, bounded := i["min_slaves_good_slaves"] // present only with min-replicas-to-write
+	if major, _, _ := strings.Cut(i["redis_version"], "."); major == "5" || major == "6" {
+		bounded = false // scripts ignore the setting
+	}
 	return i["role"] == "master" && i["cluster_enabled"] != "1" && replicas >= 2 && !bounded
 }
 
@@ -71,7 +74,7 @@ func (c *check) checkSettings(ctx context.Context) error {
 	}
 	if fields.writesWhenCutOff() && !c.d.Quorum && !c.d.Config.StrictReplicas {
 		c.report(codePartition, "if the primary is cut off from its %s replicas and one is promoted, a lock can have two holders "+
-			"until the partition heals; use WithStrictReplicas, or set min-replicas-to-write to bound the overlap", fields["connected_slaves"])
+			"until the partition heals; use WithStrictReplicas, or set min-replicas-to-write to bound the overlap (Redis 7 or later)", fields["connected_slaves"])
 	}
 	return nil
 }

@@ -210,6 +210,10 @@ func TestServerCheckReportsPartitionRisk(t *testing.T) {
 	requireSound(quorum)
 
 	primary.Do(t, "CONFIG", "SET", "min-replicas-to-write", "1")
-	requireSound(redislock.New(client))
+	if primary.Major() < 7 { // scripts ignore the setting
+		soleFinding(t, redislock.New(client), "partition")
+	} else {
+		requireSound(redislock.New(client))
+	}
 	requireSound(redislock.New(redisserver.StartCluster(t, 1, 2).Client(t)))
 }

@@ -60,7 +60,14 @@ func TestServerPartitionWithMinReplicasToWrite(t *testing.T) {
 	replica.Do(t, "REPLICAOF", "NO", "ONE")
 	p.takeOver(t)
 	contests.checkOverlaps(t, extendedName, resumedName)
-	p.awaitLosses(t)
+	if primary.Major() >= 7 {
+		p.awaitLosses(t)
+		return
+	}
+	// Redis 6 refuses a plain write, but not that of a script.
+	client := primary.Client(t, noRetries)
+	require.True(t, eventually(func() bool { return redis.HasErrorPrefix(client.Del(t.Context(), "a").Err(), "NOREPLICAS") }))
+	awaitRenewal(t, contests.plain.held[renewedName])
 }
 
 func TestServerCrashWithLaggingReplica(t *testing.T) {

@@ -165,6 +165,9 @@ func baseConfig(major int) []string {
 // Addr returns the server's host:port, which is stable across restarts.
 func (s *Server) Addr() string { return net.JoinHostPort(s.ip(), strconv.Itoa(s.port)) }
 
+// Major returns the server's major version.
+func (s *Server) Major() int { return s.major }
+
 // Pause sends SIGSTOP and waits for the process to stop. The kernel still
 // accepts connections and data, but the server does not reply.
 func (s *Server) Pause() { s.current().pause() }
