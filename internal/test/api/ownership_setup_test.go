@@ -19,11 +19,12 @@ import (
 // A lockSetup is one way to hold the lock "a". Each call comes from a new Locker,
 // so that Redis decides it, and not what a Locker knows of its own locks.
 type lockSetup struct {
-	t        *testing.T
-	nodes    []*fakeRedis
-	mode     string // "exclusive", "shared", or "permit" for one of two
-	metadata string
-	opts     []redislock.AcquireOption // select the mode and the metadata
+	t         *testing.T
+	nodes     []*fakeRedis
+	mode      string // "exclusive", "shared", or "permit" for one of two
+	metadata  string
+	opts      []redislock.AcquireOption // select the mode and the metadata
+	retention time.Duration             // of fences; by default, shorter than the leases
 }
 
 // inEachSetup runs test in each mode, with and without metadata, on each backend.
@@ -34,15 +35,14 @@ func inEachSetup(t *testing.T, name string, test func(t *testing.T, s *lockSetup
 		for label, metadata := range map[string]string{"bare": "", "metadata": "pod 7"} {
 			opts := append(slices.Clip(opts), redislock.WithMetadata(metadata))
 			onEachBackendFor(t, mode, path.Join(name, mode, label), func(t *testing.T, nodes []*fakeRedis, _ func() *redislock.Locker) {
-				test(t, &lockSetup{t, nodes, mode, metadata, opts})
+				test(t, &lockSetup{t, nodes, mode, metadata, opts, time.Second})
 			})
 		}
 	}
 }
 
-// newLocker returns a Locker whose fence records last only as long as they must.
 func (s *lockSetup) newLocker() *redislock.Locker {
-	retention := redislock.WithFenceRetention(time.Second)
+	retention := redislock.WithFenceRetention(s.retention)
 	if len(s.nodes) == 1 {
 		return s.nodes[0].locker(retention)
 	}
@@ -79,16 +79,24 @@ func (s *lockSetup) wait(opts ...redislock.AcquireOption) <-chan acquired {
 	return waiter
 }
 
+func (s *lockSetup) queueDeadWaiter() {
+	queue := "{lock:a}:queue"
+	if len(s.nodes) > 1 {
+		queue = "{lock:a}:waiters:fence:queue"
+	}
+	for _, r := range s.nodes {
+		_, err := r.ZAdd(queue, 1, "dead 30000 5 1 nobody")
+		require.NoError(s.t, err)
+	}
+}
+
 // served returns the lock of a waiter that gets it within a second. On a quorum,
 // the waiter's first attempt may overtake the release.
 func (s *lockSetup) served(waiter <-chan acquired) *redislock.Lock {
 	s.t.Helper()
 	time.Sleep(time.Second)
 	lock := servedNow(s.t, waiter)
-	ttl, err := lock.TTL(s.t.Context())
-	require.NoError(s.t, err)
-	require.GreaterOrEqual(s.t, ttl, time.Until(lock.Until()))
-	s.requireFenceOutlivesLease()
+	s.requireHeld(lock)
 	return lock
 }
 
@@ -157,6 +165,15 @@ func (s *lockSetup) record(f func()) (repeat func()) {
 			}
 		}
 	}
+}
+
+// requireHeld checks that Redis keeps lock for as long as its holder believes.
+func (s *lockSetup) requireHeld(lock *redislock.Lock) {
+	s.t.Helper()
+	ttl, err := lock.TTL(s.t.Context())
+	require.NoError(s.t, err)
+	require.GreaterOrEqual(s.t, ttl, time.Until(lock.Until()))
+	s.requireFenceOutlivesLease()
 }
 
 // requireRefused checks that a try with only the given options finds no room.

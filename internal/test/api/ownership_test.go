@@ -6,7 +6,10 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -248,6 +251,9 @@ func TestOwnerHasNoPowerAfterRevoke(t *testing.T) {
 			lock := s.acquire(time.Minute)
 			s.revoke()
 			require.ErrorIs(t, call(s, lock), redislock.ErrNotHeld)
+			if method != "TTL" { // the others end the lock, which frees the name
+				s.served(s.wait())
+			}
 		})
 	}
 }
@@ -333,6 +339,126 @@ func TestOwnerHasGreaterFenceThanAllBefore(t *testing.T) {
 			if other := s.companion(time.Hour); other != nil {
 				grown(other)
 			}
+		})
+	}
+}
+
+func TestOwnerKeepsFenceRetentionAfterHandoff(t *testing.T) {
+	inEachSetup(t, "", func(t *testing.T, s *lockSetup) {
+		s.retention = 24 * time.Hour
+		lock, waiter := s.acquireAs(time.Minute), s.wait(s.opts...)
+		s.release(lock)
+		s.served(waiter)
+		require.InDelta(t, s.retention, s.nodes[0].TTL("{lock:a}:fence"), float64(time.Minute))
+	})
+}
+
+func TestOwnerSparesValuesThatResembleItsOwn(t *testing.T) {
+	for _, format := range []string{"%sx", "x:%s", "x %s"} {
+		for _, method := range []string{"Release", "Extend"} {
+			inEachSetup(t, format+"/"+method, func(t *testing.T, s *lockSetup) {
+				lock := s.acquire(time.Hour)
+				own, _, _ := strings.Cut(s.nodes[0].Value("lock:a"), " ")
+				for _, r := range s.nodes {
+					require.NoError(t, r.Set("lock:a", fmt.Sprintf(format, own)))
+					r.SetTTL("lock:a", time.Hour)
+				}
+				require.ErrorIs(t, holderCalls[method](s, lock), redislock.ErrNotHeld)
+				time.Sleep(time.Second)
+				for _, r := range s.nodes {
+					require.Equal(t, time.Hour-time.Second, r.TTL("lock:a"))
+				}
+			})
+		}
+	}
+}
+
+func TestOwnerStaysGoneWhenClockStepsBack(t *testing.T) {
+	inEachSetup(t, "", func(t *testing.T, s *lockSetup) {
+		lock := s.acquire(time.Minute)
+		s.companion(time.Hour)
+		s.stopClocks(time.Minute)
+		require.ErrorIs(t, lock.Release(t.Context()), redislock.ErrNotHeld)
+		s.requireLease(lock, 0)
+		s.stopClocks(0)
+		s.requireLease(lock, 0)
+	})
+}
+
+// A free name with a queue takes another path through the scripts.
+func TestOwnerKeepsItsModeBehindDeadWaiter(t *testing.T) {
+	inEachSetup(t, "", func(t *testing.T, s *lockSetup) {
+		s.queueDeadWaiter()
+		s.requireLease(s.acquire(time.Minute), time.Minute)
+		s.requireLease(s.companion(time.Hour), time.Hour)
+		s.requireRefused()
+	})
+}
+
+// Redis does not roll back a script. If it refuses one write, as an ACL can, the
+// caller must get a whole lock or an error, and other holders must keep theirs.
+func TestOwnerGetsWholeLockOrNone(t *testing.T) {
+	for name, write := range map[string]struct{ command, key string }{
+		"lock":   {"SET", "lock:a"},
+		"fence":  {"SET", "{lock:a}:fence"},
+		"leases": {"ZADD", "{lock:a}:leases:fence:queue"},
+	} {
+		const denied = "NOPERM this write is denied"
+		deny := func(s *lockSetup) {
+			for _, r := range s.nodes {
+				r.OnCommand(func(cmd string, args ...string) string {
+					if cmd == write.command && args[0] == write.key {
+						return denied
+					}
+					return ""
+				})
+			}
+		}
+		check := func(s *lockSetup, lock *redislock.Lock, err error) {
+			if err != nil {
+				require.ErrorContains(s.t, err, denied)
+				return
+			}
+			require.NotEqual(s.t, "fence", name, "the fence was not recorded")
+			s.requireHeld(lock)
+		}
+		for _, queue := range []bool{false, true} {
+			inEachSetup(t, fmt.Sprint(name, "/try, queue ", queue), func(t *testing.T, s *lockSetup) {
+				other := s.companion(time.Minute)
+				if queue {
+					s.queueDeadWaiter()
+				}
+				deny(s)
+				lock, err := s.newLocker().TryAcquire(t.Context(), "a", time.Hour, s.opts...)
+				check(s, lock, err)
+				s.requireLease(other, time.Minute)
+			})
+		}
+		inEachSetup(t, name+"/first holder", func(t *testing.T, s *lockSetup) {
+			s.queueDeadWaiter()
+			deny(s)
+			failFor(s.nodes, opRelease, loadingReply, time.Second) // cleanup would hide what is left
+			lock, err := s.newLocker().TryAcquire(t.Context(), "a", time.Hour, s.opts...)
+			check(s, lock, err)
+			synctest.Wait()
+			require.Equal(t, err == nil, s.nodes[0].Exists("lock:a"))
+		})
+		inEachSetup(t, name+"/handoff", func(t *testing.T, s *lockSetup) {
+			lock, waiter := s.acquireAs(time.Minute), s.wait(s.opts...)
+			deny(s)
+			s.release(lock)
+			s.requireLease(lock, 0)
+			time.Sleep(2 * defaultPollInterval)
+			if len(waiter) > 0 { // it may also wait for the error to pass
+				got := <-waiter
+				check(s, got.lock, got.err)
+			}
+		})
+		inEachSetup(t, name+"/new token", func(t *testing.T, s *lockSetup) {
+			old := s.acquire(time.Minute)
+			deny(s)
+			lock, err := s.resume(old, time.Hour, redislock.WithNewToken())
+			check(s, lock, err)
 		})
 	}
 }

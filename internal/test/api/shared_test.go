@@ -400,16 +400,6 @@ func TestStalledScriptsDoNotShiftOtherLeases(t *testing.T) {
 	}
 }
 
-func TestLateReleaseRemovesExpiredSharedHolder(t *testing.T) {
-	inBubble(t, func(t *testing.T, r *fakeRedis) {
-		live, late := r.acquire("a", time.Hour, asReader), r.acquire("a", time.Second, asReader)
-		time.Sleep(time.Second)
-		require.ErrorIs(t, late.Release(t.Context()), redislock.ErrNotHeld)
-		require.Equal(t, []string{live.Token()}, r.Admin.ZRange(t.Context(), "{lock:a}:leases:fence:queue", 0, -1).Val())
-		require.Equal(t, time.Hour-time.Second, r.TTL("lock:a"))
-	})
-}
-
 func TestLastReleaseAfterAnExpiryKeepsOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		ctx, lk := t.Context(), r.locker()
