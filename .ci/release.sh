@@ -11,8 +11,6 @@ public_packages() {
 
 step_cross() {
 	for_each "$PLATFORMS" compile_for
-	# go vet also compiles the tests, where an untyped fence overflows a 32-bit int.
-	GOARCH=arm CGO_ENABLED=0 in_modules "$(published_modules)" go vet ./...
 }
 
 # compile_for OS/ARCH disables optimization to save time, since nothing runs the
@@ -24,7 +22,11 @@ compile_for() {
 
 # A command has no public packages, so go build defaults to its main.
 compile_module() {
-	public_packages | xargs go build -o /dev/null -gcflags='all=-N -l -dwarf=false' -ldflags=-w
+	local quick='-gcflags=all=-N -l -dwarf=false'
+	public_packages | xargs go build -o /dev/null "$quick" -ldflags=-w
+	# In a test, an untyped fence overflows a 32-bit int. This compiles the tests
+	# without linking them.
+	[ "$GOARCH" != arm ] || go list -export -test "$quick" ./... >/dev/null
 }
 
 step_pins() {
