@@ -145,7 +145,11 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	}
 	o := newOptions(opts)
 	if o.replicas > 0 {
-		return nil, errors.New("redislock: NewQuorum: WithReplicas and WithStrictReplicas are for one primary; the servers of a quorum need no replicas")
+		option := "WithReplicas"
+		if o.strictReplicas {
+			option = "WithStrictReplicas"
+		}
+		return nil, fmt.Errorf("redislock: NewQuorum: %s is for one primary; the servers of a quorum need no replicas", option)
 	}
 	o.quorum = true
 	var subscribers []transport.Subscriber
