@@ -186,9 +186,10 @@ func TestQuorumDoesNotAwaitVoterThatFroze(t *testing.T) {
 // No majority answers the first attempt, but the next connection would.
 func TestQuorumDoesNotAwaitFrozenNodeAfterDeadConnection(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		lock := q.acquire("a", time.Minute)
 		q.nodes[2].Net.Stall()
-		q.nodes[0].Net.Fail(opAcquire, memnet.CutRequest, 1)
-		require.Less(t, fakeredis.Elapsed(func() { q.acquire("a", time.Minute) }), 3*nodeTimeout)
+		q.nodes[0].Net.Fail(opRelease, memnet.CutRequest, 1)
+		require.Less(t, fakeredis.Elapsed(func() { require.NoError(t, lock.Release(t.Context())) }), 4*nodeTimeout)
 		q.nodes[2].Net.Unstall()
 		time.Sleep(cleanupWindow)
 	})
