@@ -29,7 +29,7 @@ type Info struct {
 
 	// Since is when the lock was granted, by the server's clock. Extending the
 	// lease does not change it. It is derived from the fencing token, so it can
-	// be too late: after the clock was set back, or by up to a node timeout on
+	// be too late: after the clock was set back, or by a slow server's delay on
 	// a quorum. It is zero if the name is free, has no fence record, or is held
 	// by another library.
 	Since time.Time

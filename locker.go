@@ -129,7 +129,7 @@ func New(client Client, opts ...Option) *Locker {
 //
 // A server that forgets a lock, through a restart that loses writes, eviction
 // or FLUSHALL, can grant it again. If the holder had a bare majority, there are
-// then two holders until its next renewal. To prevent that, fsync every write or
+// then two holders for up to one TTL. To prevent that, fsync every write or
 // delay restarts by the longest TTL. Fences grow as long as each server keeps its
 // records or has a clock that is not behind the others.
 //

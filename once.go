@@ -15,7 +15,8 @@ import (
 // or a later one has been completed under that name. It lets hosts share a
 // scheduled job: each passes the time at which the run was due. Ticks are
 // compared in milliseconds. Package schedule derives them from a schedule, and
-// suits most uses.
+// suits most uses. The name identifies the job: two jobs under one name would
+// complete each other's ticks.
 //
 // ran reports whether fn was called. The result is false, nil if the tick had
 // been completed, and true, nil if this call completed it. An error that kept
