@@ -25,19 +25,24 @@ func (s *servers) resolveCredentials(ctx context.Context, retry retryFunc) {
 			a.url.User = url.UserPassword(user, fallback)
 		}
 	}
-	for word, addresses := range ambiguous {
-		credentials := url.UserPassword("", word)
-		_ = retry(ctx, func() error { // the next request reports an outage that lasts
-			isUser, err := s.isUser(ctx, addresses, word, fallback)
-			if isUser {
+	_ = retry(ctx, func() (outage error) { // the next request reports one that lasts
+		silent := 0
+		for word, addresses := range ambiguous {
+			credentials := url.UserPassword("", word)
+			if isUser, err := s.isUser(ctx, addresses, word, fallback); err != nil {
+				silent, outage = silent+len(addresses), err
+			} else if isUser {
 				credentials = url.UserPassword(word, fallback)
 			}
-			return err
-		})
-		for _, a := range addresses {
-			a.url.User = credentials
+			for _, a := range addresses {
+				a.url.User = credentials
+			}
 		}
-	}
+		if !s.cluster && s.sentinel == "" && 2*silent < len(s.addresses) {
+			return nil // a quorum can do without them
+		}
+		return outage
+	})
 }
 
 // isUser reports whether the word in redis://word@host names a user who can log

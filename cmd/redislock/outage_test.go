@@ -97,6 +97,15 @@ func TestCrontabLineRunsOnceThroughOutageAtTheTick(t *testing.T) {
 	}
 }
 
+func TestDeadMinorityWithItsOwnPasswordDelaysNoRun(t *testing.T) {
+	t.Parallel()
+	urls := urlsOf("", redisserver.StartMany(t, 2)) + " redis://secret@" + deadAddress(t)
+	p := invoke(t, urls, "run", oneTick, "-wait=1h", "a", "--", "echo", "ran")
+	require.Zero(t, p.wait(), "%s", &p.stderr)
+	require.Equal(t, "ran\n", p.stdout.String())
+	require.NotContains(t, p.stderr.String(), outageNotice)
+}
+
 func TestLateRunKeepsItsTick(t *testing.T) {
 	t.Parallel()
 	relay := redisserver.NewRelay(t, startMock(t, nil).Addr())
