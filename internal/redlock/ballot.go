@@ -75,12 +75,21 @@ func (op *operation) commit(b *ballot) (int64, error) {
 			return done && slices.Contains(behind, n), err
 		}
 		request := same(args.Request(&op.quorum.cfg, op.limit, &op.Keys))
-		r := op.sendWithin(op.quorum.majorityTimeout(op.ctx, op.ttl), append(behind, others...), judge, request)
-		r.yes = recorded
-		// The request may overtake a node's vote, and then fails there. On a free
-		// name, that is no reason to give up on a slower voter.
-		r.settled = func() bool { return r.winnerKnown() || b.number > 1 || b.opposed() }
-		if r.count(op.wait, r.winnerKnown); !r.won() {
+		raise := func() *round {
+			r := op.sendWithin(op.quorum.majorityTimeout(op.ctx, op.ttl), append(behind, others...), judge, request)
+			r.yes = recorded
+			return r
+		}
+		r := raise()
+		r.count(op.wait, r.winnerKnown)
+		// The request overtakes one node's vote and fails there, which makes a
+		// slower voter late. If the name is free, either node will do next time.
+		if !r.won() && r.timedOut && r.no > 0 && op.quorum.timeout == 0 && b.number == 1 && !b.opposed() {
+			r = raise()
+			r.settled = r.winnerKnown
+			r.count(op.wait, r.winnerKnown)
+		}
+		if !r.won() {
 			return 0, undecided(op.ctx, r)
 		}
 	}

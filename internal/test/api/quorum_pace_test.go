@@ -172,15 +172,26 @@ func TestQuorumFrozenNodeBarelyDelaysHotName(t *testing.T) {
 
 // Two nodes vote, and the one that must still record the fence freezes.
 func TestQuorumDoesNotAwaitVoterThatFroze(t *testing.T) {
-	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
-		q.setClocks(time.Second, 0, 0)
-		q.nodes[1].SetRTT(time.Millisecond)
-		q.nodes[2].TakeOver("lock:a")
-		time.AfterFunc(nodeTimeout/2, func() { q.nodes[2].Del("lock:a") })
-		defer q.nodes[1].Net.Delay(opRaise)()
-		require.Less(t, fakeredis.Elapsed(func() { q.acquire("a", time.Minute) }), 3*nodeTimeout)
-		time.Sleep(cleanupWindow)
-	})
+	for name, holdBack := range map[string]func(third *fakeRedis) (end func()){
+		"third node refuses": func(r *fakeRedis) func() {
+			r.TakeOver("lock:a")
+			return func() { r.Del("lock:a") }
+		},
+		"third vote is overtaken": func(r *fakeRedis) func() { return r.Net.Delay(opAcquire) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+				q.setClocks(time.Second, 0, 0)
+				q.nodes[1].SetRTT(time.Millisecond)
+				time.AfterFunc(nodeTimeout/2, holdBack(q.nodes[2]))
+				for range 3 {
+					defer q.nodes[1].Net.Delay(opRaise)()
+				}
+				require.Less(t, fakeredis.Elapsed(func() { q.acquire("a", time.Minute) }), 3*nodeTimeout)
+				time.Sleep(cleanupWindow)
+			})
+		})
+	}
 }
 
 // No majority answers the first attempt, but the next connection would.
