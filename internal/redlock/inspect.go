@@ -114,8 +114,14 @@ func (q *Quorum) inspect(ctx context.Context, a protocol.Inspection, removal boo
 	if removal {
 		identity = func(value string) string { return protocol.Identity(protocol.WithoutMarker(value)) }
 	}
+	attempts := 0
 	err = retry(ctx, func(wait context.Context) error {
 		s = q.newSurvey(ctx, a, identity)
+		// The nodes of a busy name disagree only for a moment, so a retry is
+		// quicker than a frozen node. If they keep disagreeing, the last one decides.
+		if attempts++; attempts >= transport.MaxAttempts {
+			s.settled = s.conclusive
+		}
 		if s.count(wait, s.conclusive); !s.conclusive() {
 			return undecided(ctx, s.round)
 		}

@@ -230,6 +230,21 @@ func TestQuorumAwaitsDecidingVote(t *testing.T) {
 	}
 }
 
+func TestQuorumInspectAwaitsDecidingVote(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		lock := q.acquire("a", time.Minute)
+		q.nodes[1].FlushAll()
+		q.nodes[2].SetRTT(4 * nodeTimeout)
+		info, err := q.Inspect(t.Context(), "a")
+		require.NoError(t, err)
+		require.Equal(t, lock.Token(), info.Token)
+		_, err = q.Revoke(t.Context(), "a")
+		require.NoError(t, err)
+		require.ErrorIs(t, lock.Extend(t.Context(), time.Minute), redislock.ErrNotHeld)
+		time.Sleep(cleanupWindow)
+	})
+}
+
 func TestQuorumTrySurvivesLostReplyOfBareMajority(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.nodes[2].Net.Down()
