@@ -141,7 +141,7 @@ func TestServerPartitionOfQuorum(t *testing.T) {
 		for _, s := range servers {
 			clients = append(clients, s.Client(t, on(h)))
 		}
-		lk, err := redislock.NewQuorum(clients, append(opts, redislock.WithNodeTimeout(renewedTTL/3))...)
+		lk, err := redislock.NewQuorum(clients, opts...)
 		require.NoError(t, err)
 		return lk
 	}
