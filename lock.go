@@ -299,8 +299,9 @@ func canceled(parent context.Context, cause error) (context.Context, context.Can
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
 //
-// Under [WithStrictReplicas] it also waits for replicas. [ErrNotReplicated]
-// leaves the same lease as a failure in transit.
+// Under [WithStrictReplicas] it also waits for replicas. After
+// [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if
+// that is shorter.
 func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	if l.isZero() {
 		return l.wrapErr(opExtend, errNoLock)

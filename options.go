@@ -184,15 +184,17 @@ func WithReplicas(n int, timeout time.Duration) Option {
 }
 
 // WithStrictReplicas is like [WithReplicas], but every lease counts only once n
-// replicas have acknowledged it. That adds renewals, Extend and Resume, which
-// otherwise fail with [ErrNotReplicated]. The lock then keeps its acknowledged
-// lease, unless the request may have shortened it, and a watchdog tries again
-// until that lease ends. A release never waits for replicas.
+// replicas have acknowledged it. Renewals, Extend and Resume also wait for
+// replicas, and fail with [ErrNotReplicated] if too few acknowledge. The lock
+// then keeps its acknowledged lease, unless the request may have shortened it,
+// and a watchdog tries again until that lease ends. A release never waits for
+// replicas.
 //
 // A failover gives no second holder if the promoted replica has acknowledged
 // the holder's lease, the servers' clocks agree, and no server loses its data.
-// That is certain only if n counts every replica that can be promoted. The price
-// is that with fewer than n replicas, nothing is granted and held locks run out.
+// To be certain, set n to the number of all replicas, since any of them can
+// acknowledge. The price is that with fewer than n replicas, nothing is granted
+// and held locks run out.
 //
 // Keep timeout well above the replicas' usual delay, and below a third of the
 // TTL and the client's ReadTimeout. Of this option and WithReplicas, the later

@@ -23,7 +23,7 @@ var errIncomplete = errors.New("the tick is not complete")
 
 // errAbandoned means that the job has succeeded, and that run should exit
 // without waiting for Redis any longer.
-var errAbandoned = errors.New("a signal has ended the attempts to record the tick, so the job may run again")
+var errAbandoned = errors.New("a signal has ended the wait for Redis; if the tick was not recorded, the job may run again")
 
 // recordGrace lets a healthy Redis record the tick and release the lock if a
 // signal arrives just as the job ends.

@@ -109,8 +109,8 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 }
 
 // mayTie reports whether e, which was neither granted nor refused, counts as
-// contention. Uneven delays cause any number of ties, so under the default timeout
-// an outage also needs a node that is down, or a lease that ends during the vote.
+// contention. Uneven delays can cause any number of ties. Under the default
+// timeout, they are an outage only if a node is down or the vote outlasts the lease.
 func (op *operation) mayTie(e *election) bool {
 	down := func(n *node) bool { return n.health.down(op.stretched()) }
 	return op.ties <= maxTies ||
