@@ -61,7 +61,10 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	for runoffs := 0; ; runoffs++ {
 		e := op.elect(op.quorum.nodes, false)
 		r, err = op.conclude(e, func() bool { return e.decided() && !contested(e) })
-		if e.won() || e.yes == 0 || !contested(e) || !op.mayRunOff(runoffs) || !op.awaitRunoff(e.ballot, runoffs) {
+		split := !e.won() && e.yes > 0 && contested(e)
+		// On a slow quorum, a runoff can lose a vote to its own late handback.
+		undone := e.won() && isOpposed(err) && op.quorum.timeout == 0
+		if !split && !undone || !op.mayRunOff(runoffs) || !op.awaitRunoff(e.ballot, runoffs) {
 			break
 		}
 	}

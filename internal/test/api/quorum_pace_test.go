@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
 	"github.com/redislock/redislock/internal/test/sibling"
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // useEveryOperation fails unless each kind of call works.
@@ -242,6 +244,23 @@ func TestQuorumInspectAwaitsDecidingVote(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorIs(t, lock.Extend(t.Context(), time.Minute), redislock.ErrNotHeld)
 		time.Sleep(cleanupWindow)
+	})
+}
+
+// Late handbacks can take the votes of several ballots in a row.
+func TestQuorumTryOutlastsVotesLostBeforeWriteBack(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.setClocks(time.Second, 0, 0)
+		q.nodes[2].TakeOver("lock:a")
+		var raises atomic.Int32
+		q.nodes[1].FailWith(func(op string) string {
+			if op == opRaise && raises.Add(1) <= transport.MaxAttempts {
+				q.nodes[1].Del("lock:a")
+			}
+			return ""
+		})
+		q.requireOn("a", q.acquire("a", time.Minute).Token(), 0, 1)
+		require.Greater(t, int(raises.Load()), transport.MaxAttempts)
 	})
 }
 
