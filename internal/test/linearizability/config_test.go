@@ -40,7 +40,11 @@ func (cfg clientConfig) locker() (*redislock.Locker, redislock.Client, error) {
 		for _, addr := range cfg.Addrs {
 			clients = append(clients, cfg.client(addr))
 		}
-		lk, err := redislock.NewQuorum(clients, retained, redislock.WithNodeTimeout(100*time.Millisecond))
+		opts := []redislock.Option{retained}
+		if cfg.Number%2 == 1 {
+			opts = append(opts, redislock.WithNodeTimeout(100*time.Millisecond))
+		}
+		lk, err := redislock.NewQuorum(clients, opts...)
 		return lk, clients[0], err
 	case "sentinel":
 		if cfg.Number%2 == 1 {
