@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"errors"
 	"net"
 
 	"github.com/redislock/redislock/internal/own"
@@ -13,9 +12,20 @@ import (
 // context, and be replaced. A dialTimeout shows it only through its text and As.
 type dialTimeout struct{ err error }
 
-func (e *dialTimeout) Error() string      { return e.err.Error() }
-func (e *dialTimeout) Timeout() bool      { return true }
-func (e *dialTimeout) As(target any) bool { return errors.As(e.err, target) }
+func (e *dialTimeout) Error() string { return e.err.Error() }
+func (e *dialTimeout) Timeout() bool { return true }
+
+func (e *dialTimeout) As(target any) bool {
+	switch target := target.(type) {
+	case **net.OpError:
+		return own.As(e.err, target)
+	case **net.DNSError:
+		return own.As(e.err, target)
+	case *net.Error:
+		return own.As(e.err, target)
+	}
+	return false
+}
 
 // explainDial replaces the errors of a failed dial that would be misread, and
 // returns any other error unchanged.
