@@ -61,6 +61,8 @@ func (c *claim) Release(ctx context.Context, a backend.ReleaseAttempt) (protocol
 		if v.open && a.InDoubt {
 			r.count(op.wait, r.complete) // so that the error names the silent nodes
 			err = undecided(ctx, r)
+		} else if !v.lost { // one more reply may avoid a false warning
+			r.count(op.wait, func() bool { return !c.Doubted() })
 		}
 	}
 	return reply, err

@@ -68,6 +68,12 @@ func TestQuorumReleaseIgnoresRivalWithMinority(t *testing.T) {
 	for name, disturb := range map[string]func(*fakeQuorum){
 		"lost reply": func(q *fakeQuorum) { q.nodes[1].Net.Fail(opRelease, memnet.CutReply, 1) },
 		"slow voter": func(q *fakeQuorum) { time.AfterFunc(time.Second, q.nodes[1].Net.DelayReply(opRelease)) },
+		"all connections cut": func(q *fakeQuorum) {
+			q.nodes[2].SetRTT(nodeTimeout / 2)
+			for _, r := range q.nodes {
+				r.Net.Fail(opRelease, memnet.CutReply, 1)
+			}
+		},
 		"all slow, and the rival takes over": func(q *fakeQuorum) {
 			for i, r := range q.nodes {
 				time.AfterFunc(time.Duration(i+1)*2*nodeTimeout, r.Net.DelayReply(opRelease))
