@@ -28,6 +28,12 @@ func (r *runner) outlastOutage(ctx context.Context, request func() error) error 
 		if errors.Is(previous, redislock.ErrNotReplicated) && r.mayBeUnacknowledged(err) {
 			return previous
 		}
+		// The last attempt may have had only a moment, and its timeout would hide
+		// the cause.
+		var timeout interface{ Timeout() bool }
+		if previous != nil && left <= 0 && errors.As(err, &timeout) && timeout.Timeout() {
+			return previous
+		}
 		if err == nil || left <= 0 || ctx.Err() != nil || errors.Is(err, redislock.ErrNotAcquired) || standby.IsPermanent(err) {
 			return err
 		}

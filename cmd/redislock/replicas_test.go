@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -83,6 +84,20 @@ func TestWaitBehindUnacknowledgedHolderEndsAsOutage(t *testing.T) {
 		close(results)
 		require.Equal(t, status, statusOf(r.outlastOutage(t.Context(), func() error { return <-results })), age)
 	}
+}
+
+func TestLastShortTimeoutDoesNotHideMissingReplicas(t *testing.T) {
+	t.Parallel()
+	r := &runner{options: newOptions(), outageReported: true}
+	err := r.outlastOutage(t.Context(), func() error {
+		if r.startBy.IsZero() {
+			r.startBy = time.Now().Add(time.Hour)
+			return redislock.ErrNotReplicated
+		}
+		r.startBy = time.Now()
+		return os.ErrDeadlineExceeded
+	})
+	require.ErrorIs(t, err, redislock.ErrNotReplicated)
 }
 
 func TestPartitionAloneDoesNotFailCheck(t *testing.T) {
