@@ -74,7 +74,8 @@ func (c *check) checkSettings(ctx context.Context) error {
 	}
 	if fields.writesWhenCutOff() && !c.d.Quorum && !c.d.Config.StrictReplicas {
 		c.report(codePartition, "if the primary is cut off from its %s replicas and one is promoted, a lock can have two holders "+
-			"until the partition heals; use WithStrictReplicas, or set min-replicas-to-write to bound the overlap (Redis 7 or later)", fields["connected_slaves"])
+			"until the partition heals; use WithStrictReplicas and require every replica, "+
+			"or set min-replicas-to-write to bound the overlap (Redis 7 or later)", fields["connected_slaves"])
 	}
 	return nil
 }
