@@ -29,7 +29,7 @@
 //	          those that are served have time for their work after the lock
 //	stall     one slow holder does not change the order
 //	outage    no lock is lost if Redis recovers before the lease ends
-//	slow      no call fails and no lock is lost while all replies are slow
+//	distant   no call fails and no lock is lost while all replies are slow
 //	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins
 //	standby   after faults, every tick is completed once and somebody leads

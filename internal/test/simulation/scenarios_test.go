@@ -21,7 +21,7 @@ const (
 	overloadWorld worldKind = "overload" // calls with deadlines arrive too fast
 	stallWorld    worldKind = "stall"    // they arrive slowly, but one holder outlasts them
 	outageWorld   worldKind = "outage"   // Redis is busy for much of a lease
-	slowWorld     worldKind = "slow"     // every reply is slow, and nothing else is wrong
+	distantWorld  worldKind = "distant"  // every reply is slow, and nothing else is wrong
 	setsWorld     worldKind = "sets"     // all workers try one set at once
 	standbyWorld  worldKind = "standby"  // processes share a scheduled job and an election
 	recoveryWorld worldKind = "recovery" // a load that fits is disturbed, and then left alone
@@ -31,7 +31,7 @@ const (
 var rotation = []worldKind{
 	mixedWorld, setsWorld, orderWorld, outageWorld, recoveryWorld, shutdownWorld, operatorWorld, hotWorld,
 	flakyWorld, overloadWorld, laptopWorld, mixedWorld, hotWorld, reshardWorld, stallWorld, standbyWorld, recoveryWorld,
-	slowWorld,
+	distantWorld,
 }
 
 var scenarios = map[worldKind]struct {
@@ -49,7 +49,7 @@ var scenarios = map[worldKind]struct {
 	overloadWorld: {(*plan).overload, (*worker).runArrivals},
 	stallWorld:    {(*plan).stall, (*worker).runArrivals},
 	outageWorld:   {(*plan).outage, (*worker).runLoop},
-	slowWorld:     {(*plan).slow, (*worker).runFaultless},
+	distantWorld:  {(*plan).distant, (*worker).runFaultless},
 	setsWorld:     {(*plan).sets, (*worker).runRaces},
 	standbyWorld:  {(*plan).standby, (*worker).runStandby},
 	recoveryWorld: {(*plan).recovery, (*worker).runSteady},
@@ -280,7 +280,7 @@ func (p *plan) outage(r rng) {
 	}
 }
 
-func (p *plan) slow(r rng) {
+func (p *plan) distant(r rng) {
 	p.deploy(r, single, quorum, quorum, quorum, cluster)
 	p.mixModes(r)
 	p.Latency = r.between(30*time.Millisecond, 300*time.Millisecond)

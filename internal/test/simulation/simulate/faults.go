@@ -133,6 +133,9 @@ var faults = []fault{
 	{"simultaneous tries each take a part of a set", "sets,cluster", []patch{
 		{"acquireall.go", "s.opts.wait == 0", "false"},
 	}},
+	{"a quorum takes a slow majority for an outage", "distant,quorum", []patch{
+		{"internal/redlock/node.go", "p.awaitLate(ctx)", ""},
+	}},
 	{"a release on a quorum wakes no waiter", "hot,quorum,exclusive", []patch{
 		{"lua/lib/turns.lua", "push(first)", ""},
 	}},
