@@ -101,6 +101,15 @@ func keepCalling(conn Conn, n int) (stop func() int) {
 	}
 }
 
+func countQueued(calls []*Call) (n int) {
+	for _, c := range calls {
+		if c.Queued() {
+			n++
+		}
+	}
+	return n
+}
+
 // timeUrgent returns how long an urgent request takes.
 func timeUrgent(conn Conn) time.Duration {
 	r := testRequest()
@@ -132,6 +141,21 @@ func TestManyCallersKeepLargeBatches(t *testing.T) {
 			require.LessOrEqual(t, s.batches.peak, BurstTrips)
 		})
 	}
+}
+
+// The callers of a batch return one by one. If the first few left alone, they would
+// use up the round trips, and the rest would have to wait for their replies.
+func TestReturningCallersShareRoundTrips(t *testing.T) {
+	withNearServer(t, 100, func(t *testing.T, s *nearServer, conn Conn) {
+		const callers = 32
+		conn.Coalesce(callers)
+		requireReplies(t, startMany(t.Context(), conn, callers))
+		synctest.Wait()
+		calls := startMany(t.Context(), conn, callers)
+		synctest.Wait()
+		require.LessOrEqual(t, countQueued(calls), callers/4)
+		requireReplies(t, calls)
+	})
 }
 
 // Every host of a fleet does this at a tick.
@@ -186,4 +210,21 @@ func TestUrgentRequestPassesStuckCallers(t *testing.T) {
 			require.Less(t, timeUrgent(conn), OverdueAfter+2*nearRTT, "%d callers", callers)
 		})
 	}
+}
+
+// Only the client's timeouts end a request whose context cannot end. During an
+// outage, such requests must not pile up where those do not apply.
+func TestFullBatchesLeaveDespiteStuckPool(t *testing.T) {
+	withNearServer(t, 10, func(t *testing.T, s *nearServer, conn Conn) {
+		s.stuck.Store(true)
+		var calls []*Call
+		for range 100 {
+			calls = append(calls, startMany(context.Background(), conn, 10)...)
+			time.Sleep(OverdueAfter)
+		}
+		synctest.Wait()
+		require.Less(t, countQueued(calls), BatchSize)
+		s.stuck.Store(false)
+		requireReplies(t, calls)
+	})
 }

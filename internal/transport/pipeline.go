@@ -103,7 +103,20 @@ func (p *pipeline) startAll(calls []*Call) {
 func (p *pipeline) hasRoom(waiting int, now time.Time) bool {
 	active := len(p.youngerThan(p.overdue, now))
 	return (active < Trips || active < p.burstTrips && waiting >= p.minBatch(waiting, now)) &&
-		len(p.youngerThan(forgetAfter, now)) < p.maxTrips && !now.Before(p.notBefore)
+		len(p.youngerThan(forgetAfter, now)) < p.tripLimit(waiting) && !now.Before(p.notBefore)
+}
+
+// tripLimit returns how many round trips may be in flight, overdue ones included.
+//
+// Every round trip to a distant server becomes overdue, so new ones may begin
+// faster than the pool can carry them. They would queue in the client for seconds,
+// with a request or two each. So once the connections are used up, requests wait
+// here, until a round trip ends or they fill a batch.
+func (p *pipeline) tripLimit(waiting int) int {
+	if waiting >= p.batchSize {
+		return p.maxTrips
+	}
+	return min(p.poolSize+pipelinePoolSize, p.maxTrips)
 }
 
 // minBatch returns how many waiting requests are worth a round trip beyond

@@ -2,10 +2,18 @@ package transport
 
 import (
 	"fmt"
-	"math"
 	"reflect"
 
 	"github.com/redis/go-redis/v9"
+)
+
+const (
+	// assumedPoolSize stands in for a size that a wrapper hides. It is the default
+	// of go-redis on two processors.
+	assumedPoolSize = 20
+	// pipelinePoolSize is the default size of the separate pool for pipelines that
+	// go-redis has had since 9.23.
+	pipelinePoolSize = 10
 )
 
 // pooled is a client with a connection pool for one server.
@@ -14,17 +22,16 @@ type pooled interface {
 	Options() *redis.Options
 }
 
-// poolSizeOf returns the size of the pool of a client for one server. An unknown
-// pool counts as unlimited.
+// poolSizeOf returns the size of the pool of a client for one server.
 func poolSizeOf(client any) int {
 	if d, _ := detect(reflect.ValueOf(client), 0); d.Options != nil {
 		return d.Options.PoolSize
 	}
-	return math.MaxInt
+	return assumedPoolSize
 }
 
 // shortageOf describes the client's pool if all its connections are in use. It
-// ignores the separate pool for pipelines that go-redis has had since 9.23.
+// ignores the pool for pipelines.
 func shortageOf(client any) string {
 	c, ok := client.(pooled)
 	if !ok {
