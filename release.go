@@ -24,7 +24,7 @@ const releaseGrace = 25 * time.Millisecond
 //
 // Renewal stops when Release is called. The handle ends as soon as the request
 // is sent, whatever the result. A request that fails in transit is repeated a
-// few times, each limited by the client's timeouts or, on a quorum, to 5 s or
+// few times, each within the client's timeouts. On a quorum, each gets 5 s or
 // [WithNodeTimeout]. Without a reply, a lost lock can go unnoticed. Release logs
 // a warning if it sees another holder and cannot tell who came first.
 //

@@ -110,8 +110,9 @@ func (p *pipeline) hasRoom(waiting int, now time.Time) bool {
 //
 // Every round trip to a distant server becomes overdue, so new ones may begin
 // faster than the pool can carry them. They would queue in the client for seconds,
-// with a request or two each. So once the connections are used up, requests wait
-// here, until a round trip ends or they fill a batch.
+// with a request or two each. So beyond the connections that the client may have,
+// requests wait here until a round trip ends. A full batch leaves anyway, since only
+// the client's timeouts end some requests in an outage.
 func (p *pipeline) tripLimit(waiting int) int {
 	if waiting >= p.batchSize {
 		return p.maxTrips
