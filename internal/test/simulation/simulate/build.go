@@ -37,6 +37,36 @@ func bubbleRand() uint64 {
 // rand32 is uint32(rand())`},
 	// A thread can start at any moment, so it must not advance the sequence.
 	{"runtime/rand.go", "mp.cheaprand = rand()", "mp.cheaprand = 1"},
+	// Addresses vary with the number of threads at startup. They would decide the
+	// order of a map whose keys are interfaces, such as a context's children. So
+	// hash the order in which such pointers were first seen, while there is room.
+	{"runtime/alg.go", "func interhash(p unsafe.Pointer, h uintptr) uintptr {\n", `var (
+	serials    [1 << 20]struct{ addr, serial uintptr }
+	lastSerial uintptr
+)
+
+func serialOf(addr uintptr) uintptr {
+	for i := memhash(noescape(unsafe.Pointer(&addr)), 0, goarch.PtrSize); ; i++ {
+		s := &serials[i%uintptr(len(serials))]
+		if s.serial == 0 {
+			if lastSerial == uintptr(len(serials)/2) {
+				return addr
+			}
+			lastSerial++
+			s.addr, s.serial = addr, lastSerial
+		}
+		if s.addr == addr {
+			return s.serial
+		}
+	}
+}
+
+func interhash(p unsafe.Pointer, h uintptr) uintptr {
+	if a := (*iface)(p); a.tab != nil && a.tab.Type.Kind() == abi.Pointer {
+		serial := serialOf(uintptr(a.data))
+		return memhash(noescape(unsafe.Pointer(&serial)), h, goarch.PtrSize)
+	}
+`},
 	{"runtime/select.go", "j := cheaprandn(uint32(norder + 1))", "j := cheaprandn(uint32(norder + 1))\n\t\tif gp.bubble != nil {\n\t\t\tj = uint32(bubbleRand() % uint64(norder+1))\n\t\t}"},
 	{"runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(bubbleRand())"},
 	{"runtime/synctest.go", "\tbubble.now = synctestBaseTime\n", "\tbubble.now = synctestBaseTime\n\tbubbleState, bubbleWall = 0, 0\n"},
