@@ -193,6 +193,11 @@ func (c *Cluster) Failover(t testing.TB, key string) *Server {
 	if at, ok := c.promoted.Load(replica); ok {
 		time.Sleep(time.Until(at.(time.Time).Add(electionMemory)))
 	}
+	// Redis 6.2 leaves a demoted primary paused for 10 s, and it cannot catch up
+	// meanwhile. Failing back to it would stop all writes for the rest of that time.
+	if _, err := replica.try(queryTimeout, "client", "unpause"); err != nil {
+		t.Fatalf("unpausing %s: %v", replica.Addr(), err)
+	}
 	defer func() { c.promoted.Store(replica, time.Now()) }()
 	var requested time.Time
 	return c.waitForOwner(t, key, readyTimeout, func(owner *Server) error {
