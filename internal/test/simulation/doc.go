@@ -63,5 +63,5 @@
 // # Reproducing a world
 //
 // Under go test, scheduling varies between runs. The simulate command makes
-// each seed exactly reproducible.
+// seeds reproducible. A few still vary in an occasional run; its flag -runs finds them.
 package simulation

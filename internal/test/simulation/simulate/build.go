@@ -13,7 +13,7 @@ import (
 // deterministic removes chance and machine speed from the runtime's decisions:
 // the order of select cases, map iteration and simultaneous timers, and
 // preemption. Each bubble restarts the random sequence. With one thread and no
-// garbage collection, a world then runs the same way every time.
+// garbage collection, a world then runs the same way nearly every time.
 var deterministic = []patch{
 	{"runtime/rand.go", "\tseed := &globalRand.seed\n", "\tstartupRand = sameRand[:]\n\tseed := &globalRand.seed\n"},
 	{"runtime/rand.go", "func rand() uint64 {\n", "func rand() uint64 {\n\tif mainStarted {\n\t\treturn bubbleRand()\n\t}\n"},
