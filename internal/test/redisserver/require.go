@@ -22,9 +22,20 @@ const (
 
 const howToInstall = "install it (apt-get install redis-server, brew install redis) or name one in " + EnvBinary
 
+// SkipIfShort skips the test under -short. Tests that start a server or call
+// Long need not call it.
+func SkipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skipf("skipped with -short")
+	}
+}
+
 // Long skips a slow test unless REDISLOCK_LONG_TESTS is set, as it is in CI.
+// It always skips under -short.
 func Long(t testing.TB) {
 	t.Helper()
+	SkipIfShort(t)
 	if os.Getenv(EnvLong) == "" {
 		t.Skipf("slow test: set %s=1 to run it, as CI does", EnvLong)
 	}
@@ -39,9 +50,10 @@ func Rounds(few, many int) int {
 }
 
 // Binary returns the path of the server binary. If there is none, it skips
-// the test, or fails it if EnvRequire is set.
+// the test, or fails it if EnvRequire is set. It always skips under -short.
 func Binary(t testing.TB) string {
 	t.Helper()
+	SkipIfShort(t)
 	name := os.Getenv(EnvBinary)
 	if name == "" {
 		name = "redis-server"
