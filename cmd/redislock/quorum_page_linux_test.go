@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
@@ -65,6 +66,7 @@ func (s *pageServer) start(t *testing.T) {
 }
 
 func TestQuorumSetUpAsPrintedSurvivesCrash(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inOwnNetwork(t, func() {
 		var servers []*pageServer
@@ -78,7 +80,7 @@ func TestQuorumSetUpAsPrintedSurvivesCrash(t *testing.T) {
 			require.Equal(t, map[string]string{"save": ""}, s.client.ConfigGet(t.Context(), "save").Val(), "a failed snapshot would stop locks")
 			servers, clients = append(servers, s), append(clients, s.client)
 		}
-		runQuorumPageProgram(t)
+		runQuorumPageProgram(t, quorumPageBlock(t, "go"), pagePassword)
 		runQuorumPageCheck(t)
 
 		locker, err := redislock.NewQuorum(clients)
@@ -111,12 +113,33 @@ func TestQuorumSetUpAsPrintedSurvivesCrash(t *testing.T) {
 	})
 }
 
-func runQuorumPageProgram(t *testing.T) {
+// The distant server's vote still occupies its only connection when the lock is
+// released. Without Drain, the program exits before it has a second one.
+func TestQuorumProgramAsPrintedFreesDistantServer(t *testing.T) {
+	t.Parallel()
+	servers := redisserver.StartMany(t, 3)
+	relay := redisserver.NewRelay(t, servers[2].Addr())
+	source := quorumPageBlock(t, "go")
+	for i, addr := range []string{servers[0].Addr(), servers[1].Addr(), relay.Addr()} {
+		source = strings.ReplaceAll(source, fmt.Sprintf("%s:700%d", namespaceIP, i+1), addr)
+	}
+	require.NotContains(t, source, namespaceIP)
+	for _, script := range protocol.Load(os.DirFS("../..")) {
+		servers[2].Do(t, "SCRIPT", "LOAD", script.Source()) // so that the first request takes the lock
+	}
+	relay.Delay(150 * time.Millisecond)
+
+	runQuorumPageProgram(t, source, "")
+	require.Eventually(t, func() bool { return relay.Conns() == 0 }, waitTimeout, pollInterval)
+	require.Equal(t, []any{"{lock:order:42}:fence"}, servers[2].Do(t, "KEYS", "*"), "only the fence outlives a lock")
+}
+
+func runQuorumPageProgram(t *testing.T, source, password string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "main.go")
-	require.NoError(t, os.WriteFile(file, []byte(quorumPageBlock(t, "go")), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte(source), 0o600))
 	cmd := exec.Command("go", "run", file)
-	cmd.Env = append(os.Environ(), "REDISCLI_AUTH="+pagePassword)
+	cmd.Env = append(os.Environ(), "REDISCLI_AUTH="+password)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Regexp(t, `^holding order:42, fence \d+\n$`, string(out))
