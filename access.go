@@ -10,6 +10,7 @@ import (
 
 func init() {
 	access.ForTerm = withPurpose(PurposeTerm)
+	access.NoOutageWait = AcquireOption(func(o *acquireOptions) { o.outageWait = 0 })
 	access.SettingsOf = func(locker any, name string, ttl time.Duration, opts any) access.Settings {
 		return locker.(*Locker).settings(name, ttl, opts.([]AcquireOption))
 	}

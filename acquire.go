@@ -34,7 +34,7 @@ import (
 // If Redis is unavailable, Acquire returns the error after a few attempts. On a
 // silent server or majority they take 3 to 15 s, depending on ttl. Without a
 // quorum, a call that neither ctx nor WithWait limits uses the client's timeouts
-// instead.
+// instead. With [WithOutageWait], Acquire keeps trying, as through a restart.
 //
 // Once Acquire has seen the lock held, or its Cluster slot moving, it waits
 // through outages. Final errors always end the call. They include WRONGTYPE,

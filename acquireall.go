@@ -267,7 +267,7 @@ func (s *setAcquisition) missing(n int) (indices []int) {
 // try tries a batch of names without waiting, and returns those to wait for.
 func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, err error) {
 	s.awaitReleases(ctx, 0) // or the call would be refused by its own locks
-	overtime := s.waitExpired()
+	overtime, inOutage := s.waitExpired(), false
 	s.lk.backend.Coalesce(len(batch))
 	window.Each(len(batch), len(batch), func(i int) { s.entries[batch[i]].try(ctx) })
 	for _, i := range batch {
@@ -280,13 +280,16 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 			s.refusal = e.err
 		case overtime && ctx.Err() != nil && s.refusal != nil:
 			err = s.refusal // report contention, not an outage
-		case err == nil && !s.outlasts(e.err):
+		case err != nil, s.outlasts(e.err):
+		case time.Since(s.start) < s.opts.outageWait && failure.IsTransient(e.err):
+			inOutage = true // the wait for the name gets the rest of that time
+		default:
 			err = e.err
 		}
 		refused = append(refused, i)
 	}
 	s.wasteAllowance -= len(refused)
-	s.replied = true
+	s.replied = s.replied || !inOutage
 	return refused, err
 }
 
@@ -356,6 +359,9 @@ func (s *setAcquisition) acquireOne(ctx context.Context, e *setEntry) error {
 	for {
 		opts := s.opts
 		opts.wait = max(0, opts.wait-time.Since(s.start))
+		if opts.outageWait > 0 { // zero would turn the option off
+			opts.outageWait = max(1, opts.outageWait-time.Since(s.start))
+		}
 		e.lock, e.err = s.lk.acquire(ctx, e.name(), s.ttl, opts)
 		if e.err == nil || own.Is(e.err, ErrNotAcquired) || !s.outlasts(e.err) || ctx.Err() != nil || s.waitExpired() {
 			return e.err

@@ -166,6 +166,30 @@ func WithPollInterval(d time.Duration) Option {
 	}
 }
 
+// WithOutageWait lets a new call wait up to d for Redis to come back, as from a
+// restart or a failover. By default, a call waits through an outage only once it
+// has seen the lock held. WithOutageWait panics unless d is positive.
+//
+// It applies to Acquire, AcquireAll, WithLock, WithLocks and Once. Their context
+// and [WithWait] still limit them. It does not apply to calls that never wait,
+// such as TryAcquire and Release, or to packages leader and schedule, which
+// already outlast any outage.
+//
+// It covers transient errors, such as a refused connection, a timeout, LOADING
+// and READONLY. Final errors, rejected credentials and [ErrNotReplicated] still
+// end a call at once. A wrong address looks like an outage.
+//
+// In a longer outage, a call returns the outage's error after d, once the
+// attempts under way have ended. On a silent server each can take 5 s. Choose d
+// to cover both the outage and the time that the client needs to reconnect.
+func WithOutageWait(d time.Duration) Option {
+	mustBePositive("WithOutageWait", d)
+	return func(o *options) {
+		o.plain.outageWait, o.withLock.outageWait = d, d
+		o.bare = o.bare.note("WithOutageWait", d)
+	}
+}
+
 // WithReplicas makes an acquisition wait up to timeout for n replicas to
 // acknowledge it, using WAIT. If fewer do, the lock is released and the call
 // fails with [ErrNotReplicated]. Keep timeout below the TTL and the client's
@@ -287,6 +311,7 @@ type acquireOptions struct {
 	maxHold    time.Duration
 	minHold    time.Duration
 	wait       time.Duration
+	outageWait time.Duration
 	metadata   string
 	bare       *bareNumber
 

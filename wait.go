@@ -31,7 +31,7 @@ func (a *acquisition) wait(ctx context.Context) (lock *Lock, err error) {
 	w.Owner, w.Key, w.Token, w.TTL = a, a.Keys.Lock, a.Token.Text, a.TTL
 	w.MustConfirm, w.Clocks = a.lk.opts.replicas > 0, &a.lk.clocks
 	w.Shared, w.Limit = a.Keys.Shared, a.Limit
-	w.Done = ctx.Done()
+	w.Done, w.OutageWait = ctx.Done(), a.opts.outageWait
 	w.Deadline, _ = ctx.Deadline()
 	w.RunsFunc = a.opts.runsFn && !a.opts.inSet // a set cancels ctx once it is complete
 	requestCtx := ctx
@@ -127,10 +127,15 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 		return lock, err
 	}
 
+	// Suppose that a quorum has lost its majority. Calls that keep trying will meet
+	// each other's votes on the remaining nodes. If they took such a vote for a
+	// holder, they would wait without end.
+	if r.Opposed && a.opts.outageWait > 0 {
+		r.Opposed = isTie(err)
+	}
 	err, outage := a.lk.queues.EndAttempt(&a.waiter, plan, r, err)
 	if outage != nil {
-		a.warned = true
-		a.lk.log.WarnOfOutage("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
+		a.logOutage(outage)
 	}
 	if a.waitsLong && lock == nil {
 		a.logLongWait()
@@ -211,6 +216,17 @@ func (a *acquisition) waitLimitError(requestCtx context.Context, err error) erro
 func isCallerError(err error) bool {
 	return err != nil && (failure.IsContextError(err) || own.Is(err, backend.ErrLate) ||
 		own.As(err, new(*failure.PanicError)))
+}
+
+// logOutage logs that the call waits for Redis. Under WithOutageWait every new
+// call may do so, which would be too many records for any logger.
+func (a *acquisition) logOutage(outage error) {
+	warn := a.lk.log.WarnSparingly
+	if contended, _ := a.lk.queues.LastReply(&a.waiter); contended {
+		warn = a.lk.log.WarnOfOutage
+	}
+	a.warned = true
+	warn("redislock: waiting for a lock while Redis does not serve", "key", a.Keys.Lock, "error", outage)
 }
 
 // noteLongWait arranges to log a long wait, once per queue. The lock may have

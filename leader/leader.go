@@ -58,7 +58,7 @@ func New(locker *redislock.Locker, name string, ttl time.Duration, opts ...redis
 	if locker == nil {
 		panic("leader: New(nil): a Locker is needed")
 	}
-	opts = append(slices.Clip(opts), access.ForTerm.(redislock.AcquireOption))
+	opts = append(slices.Clip(opts), access.ForTerm.(redislock.AcquireOption), access.NoOutageWait.(redislock.AcquireOption))
 	return &Election{locker: locker, name: strings.Clone(name), ttl: ttl, opts: opts}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/access"
 	"github.com/redislock/redislock/internal/own"
 	"github.com/redislock/redislock/internal/retry"
 	"github.com/redislock/redislock/internal/standby"
@@ -61,6 +62,7 @@ func Run(ctx context.Context, locker *redislock.Locker, name string, s Schedule,
 	if locker == nil || job == nil {
 		panic("schedule: Run(nil): a Locker and a job are needed")
 	}
+	opts = append(slices.Clip(opts), access.NoOutageWait.(redislock.AcquireOption))
 	r := runner{locker: locker, name: name, schedule: s, ttl: ttl, job: job, opts: opts, clock: time.Now}
 	return r.run(ctx)
 }

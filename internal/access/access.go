@@ -17,6 +17,10 @@ var SettingsOf func(locker any, name string, ttl time.Duration, opts any) Settin
 // ForTerm is the redislock.AcquireOption that sets redislock.PurposeTerm.
 var ForTerm any
 
+// NoOutageWait is the redislock.AcquireOption that turns WithOutageWait off. A
+// loop that outlasts outages by itself must see them, to log and count them.
+var NoOutageWait any
+
 // Settings combine the arguments of a call with the defaults of its Locker.
 type Settings struct {
 	Log           *dispatch.Logger

@@ -18,7 +18,7 @@ type Logger struct {
 	Queue[line]
 
 	mu      sync.Mutex
-	outages map[string]time.Time // when WarnOfOutage last logged each message
+	outages map[string]time.Time // when outageDue last let each message through
 }
 
 // A line is a record with the logger that was in use when it was made.
@@ -71,18 +71,33 @@ func (l *Logger) Info(message string, args ...any) { l.log(slog.LevelInfo, messa
 // Warn logs at slog.LevelWarn.
 func (l *Logger) Warn(message string, args ...any) { l.log(slog.LevelWarn, message, args) }
 
-// outagePause is the least time between equal warnings of WarnOfOutage.
+// outagePause is the least time between equal warnings of an outage.
 const outagePause = 10 * time.Second
 
 // WarnOfOutage is Warn for a message that one outage causes for every lock in use.
 // The default logger gets only one of them in each outagePause.
 func (l *Logger) WarnOfOutage(message string, args ...any) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.IsDefault() || time.Since(l.outages[message]) >= outagePause {
-		l.outages[message] = time.Now()
+	if !l.IsDefault() || l.outageDue(message) {
 		l.log(slog.LevelWarn, message, args)
 	}
+}
+
+// WarnSparingly is like WarnOfOutage, but limits every logger.
+func (l *Logger) WarnSparingly(message string, args ...any) {
+	if l.outageDue(message) {
+		l.log(slog.LevelWarn, message, args)
+	}
+}
+
+// outageDue reports whether to log message, and if so starts its next pause.
+func (l *Logger) outageDue(message string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	due := time.Since(l.outages[message]) >= outagePause
+	if due {
+		l.outages[message] = time.Now()
+	}
+	return due
 }
 
 // Error logs at slog.LevelError.

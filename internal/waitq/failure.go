@@ -11,11 +11,11 @@ import (
 
 // failures describes a queue's failed attempts since its last reply.
 type failures struct {
-	since    time.Time // when the first one began
-	outage   error     // the latest error
-	waiter   *Waiter   // the waiter that got it
-	repeated bool      // more than one attempt has failed
-	warned   bool      // the outage has been logged
+	since  time.Time // when the first one began
+	outage error     // the latest error
+	waiter *Waiter   // the waiter that got it
+	count  int       // of failed attempts
+	warned bool      // the outage has been logged
 
 	scout   *Waiter // the last waiter told to try after the head failed
 	healthy *Waiter // a scout that got a reply
@@ -29,7 +29,7 @@ func Retryable(err error) bool {
 
 // attemptFailed schedules a retry, or returns err if w should stop waiting.
 // Once the lock has been seen held, or its slot moving, waiters sit out any error
-// that waiting may cure. Before that, they give up after a few attempts.
+// that waiting may cure. Before that, givesUp decides.
 func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
 	if w.pool.Explains(err) {
 		q.retryIn(w, 0, now)
@@ -38,14 +38,14 @@ func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
 	// net.ErrClosed means that the client is being closed, which the next
 	// attempt will report.
 	if f := &q.failures; !failure.EndsWait(err) && !own.Is(err, net.ErrClosed) {
-		f.repeated = f.outage != nil
+		f.count++
 		f.outage, f.waiter = err, w
 	}
 	if q.contended {
 		if failure.EndsWait(err) {
 			return err
 		}
-	} else if w.tries++; w.tries >= retry.MaxAttempts || !Retryable(err) {
+	} else if w.tries++; q.givesUp(w, err, now) {
 		return err
 	}
 
@@ -63,6 +63,22 @@ func (q *Queue) attemptFailed(w *Waiter, err error, now time.Time) error {
 	w.state = polling
 	q.retryIn(w, min(w.backoff.Next(), jittered(q.poll)), now)
 	return nil
+}
+
+// givesUp reports whether err ends the wait of w, whose queue has had no reply. A
+// waiter gets a few attempts, and any number within its OutageWait. It may have
+// spent that time behind other waiters, so their attempts count too.
+func (q *Queue) givesUp(w *Waiter, err error, now time.Time) bool {
+	tries := w.tries
+	if w.OutageWait > 0 {
+		tries = max(tries, q.failures.count)
+	}
+	return !w.outlasts(err, now) && (tries >= retry.MaxAttempts || !Retryable(err))
+}
+
+// outlasts reports whether w's OutageWait covers err.
+func (w *Waiter) outlasts(err error, now time.Time) bool {
+	return now.Sub(w.joined) < w.OutageWait && failure.IsTransient(err)
 }
 
 // bypassHead keeps a head whose requests fail repeatedly from blocking the
@@ -97,10 +113,11 @@ func (q *Queue) bypassHead(now time.Time) bool {
 
 // spreadFailure handles a waiter that failed before the queue got any reply. An
 // error that every caller would get is passed to all waiters. Otherwise they
-// all try at once, since trying in turn would cost one timeout each.
+// all try at once, since trying in turn would cost one timeout each. The loop
+// stops at a waiter that has OutageWait left, since those behind it are younger.
 func (q *Queue) spreadFailure(err error, now time.Time) {
 	common := failure.Common(err)
-	for w := q.waiters.first; w != nil; w = w.next {
+	for w := q.waiters.first; w != nil && !w.outlasts(err, now); w = w.next {
 		switch {
 		case common != nil:
 			w.give(Grant{Err: common})
@@ -120,12 +137,14 @@ func (q *Queue) lastReply(w *Waiter) (contended bool, outage error) {
 	return q.contended, failure.Shareable(f.outage)
 }
 
-// newOutage returns the current outage if it has yet to be logged. A single
-// dropped connection does not count.
-func (q *Queue) newOutage() error {
+// newOutage returns the current outage if w waits through it and it has yet to be
+// logged. A single dropped connection does not count. Nor does a new call's
+// attempt just before its deadline, which may have cut the attempt short.
+func (q *Queue) newOutage(w *Waiter, now time.Time) error {
 	f := &q.failures
 	dropped := failure.MaybeCollateral(f.outage) || failure.MaybeDeadConn(f.outage)
-	if f.outage == nil || f.warned || !q.contended || dropped && !f.repeated {
+	waits := q.contended || w.outlasts(f.outage, now) && !w.expired(now.Add(retry.MinBackoff))
+	if f.outage == nil || f.warned || !waits || dropped && f.count == 1 {
 		return nil
 	}
 	f.warned = true

@@ -417,7 +417,7 @@ func TestOutageWarnings(t *testing.T) {
 	q.attempt(w, answer{HolderKnown: true, Value: "other"})
 	after := func(err error) error {
 		q.fail(w, err)
-		return q.newOutage()
+		return q.newOutage(w, q.now)
 	}
 	require.NoError(t, after(io.EOF))
 	require.NoError(t, after(nil))

@@ -84,7 +84,7 @@ func (t *Table) BeginAttempt(w *Waiter) (a Attempt) {
 func (t *Table) EndAttempt(w *Waiter, a Attempt, r protocol.AcquireReply, err error) (fatal, outage error) {
 	var polling time.Time
 	t.update(w.Key, func(q *Queue, now time.Time) {
-		fatal, outage = q.endAttempt(w, r, err, now), q.newOutage()
+		fatal, outage = q.endAttempt(w, r, err, now), q.newOutage(w, now)
 		if polling = q.polling; w != q.head && w.due.After(now) { // rare; see spreadFailure
 			w.prepareSleep()
 			time.AfterFunc(w.due.Sub(now), w.signal)

@@ -17,6 +17,7 @@ type Waiter struct {
 	Shared      bool          // the lock admits other holders
 	Limit       int           // the most holders that a shared waiter accepts; 0 for any
 	MustConfirm bool          // replicas must acknowledge a grant, which takes an attempt
+	OutageWait  time.Duration // how long it outlasts transient errors before any reply
 	Clocks      *lease.Clocks // may be nil in tests
 
 	Done     <-chan struct{} // closed when the call is canceled; may be nil
@@ -43,7 +44,7 @@ type Waiter struct {
 	prompt    Source    // the handoff or push that made the next attempt due, if any
 	admitted  bool      // see protocol.Registration; cleared unless the next attempt succeeds
 	unbatched bool      // the next attempt gets a round trip of its own
-	tries     uint8     // failed attempts before the queue's first reply
+	tries     int       // failed attempts before the queue's first reply
 	backoff   retry.Backoff
 	pool      retry.DeadConns
 

@@ -18,6 +18,7 @@ import (
 var durationOptions = map[string]func(time.Duration) redislock.Option{
 	"WithFenceRetention": redislock.WithFenceRetention,
 	"WithPollInterval":   redislock.WithPollInterval,
+	"WithOutageWait":     redislock.WithOutageWait,
 	"WithReplicas":       func(d time.Duration) redislock.Option { return redislock.WithReplicas(1, d) },
 	"WithNodeTimeout":    redislock.WithNodeTimeout,
 }

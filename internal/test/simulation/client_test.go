@@ -17,17 +17,20 @@ import (
 )
 
 func (p *process) newLocker(r rng) *redislock.Locker {
+	var opts []redislock.Option
+	if d := p.world.plan.OutageWait; d > 0 {
+		opts = append(opts, redislock.WithOutageWait(d))
+	}
 	if p.world.plan.Deployment == cluster {
-		return redislock.New(p.newClusterClient(r))
+		return redislock.New(p.newClusterClient(r), opts...)
 	}
 	var clients []redislock.Client
 	for i := range p.links {
 		clients = append(clients, p.addClient(redis.NewClient(p.clientOptions(i, r))))
 	}
 	if len(clients) == 1 {
-		return redislock.New(clients[0])
+		return redislock.New(clients[0], opts...)
 	}
-	var opts []redislock.Option
 	if p.world.plan.Kind == mapWorld {
 		opts = append(opts, redislock.WithLogger(slog.New(mapLog{slog.DiscardHandler, p})))
 	}

@@ -58,6 +58,7 @@
 //   - a few impatient calls make no other call fail;
 //   - a call that has seen the lock held does not give up before its limit;
 //   - nor does a call that meets a forgotten connection or a moving slot;
+//   - under WithOutageWait, no call gives up early on a transient error;
 //   - a finished tick is recorded if Redis is back within the lease.
 //
 // # Reproducing a world

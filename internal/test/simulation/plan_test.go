@@ -18,9 +18,10 @@ type plan struct {
 	Length     time.Duration // no section starts later
 	Work, Rest time.Duration // alternating periods of random operations
 	Names      int
-	Modes      []mode // each call picks one
-	Hooks      bool   // a client hook prefixes the keys
-	NoPubSub   bool   // the servers refuse subscriptions
+	Modes      []mode        // each call picks one
+	Hooks      bool          // a client hook prefixes the keys
+	NoPubSub   bool          // the servers refuse subscriptions
+	OutageWait time.Duration // of every Locker, or 0
 	Processes  []processPlan
 	Faults     []fault
 }
@@ -85,6 +86,9 @@ func newPlan(seed uint64) plan {
 		Latency: time.Millisecond, Names: 1, Modes: []mode{{}},
 	}
 	scenarios[p.Kind].generate(&p, newRNG(seed, "plan"))
+	if r := newRNG(seed, "outage wait"); r.chance(0.3) {
+		p.OutageWait = r.between(time.Second, time.Minute)
+	}
 	return p
 }
 
@@ -93,6 +97,9 @@ func (p *plan) tags() []string {
 	tags := []string{string(p.Kind), string(p.Deployment)}
 	if p.Hooks {
 		tags = append(tags, "hooks")
+	}
+	if p.OutageWait > 0 {
+		tags = append(tags, "outage wait")
 	}
 	if p.Kind == recoveryWorld && len(p.Faults) == 1 {
 		tags = append(tags, "alone")

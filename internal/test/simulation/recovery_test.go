@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/failure"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -94,6 +95,8 @@ func (w *worker) steadyCall(r request, kind limit) {
 		w.checker.report(busyName, "%s (%s) fails after %s although the load fits: %v", w.id, kind, now-began, err)
 	case !served && early && p.reachable(began, began+p.seeTime()):
 		w.checker.report(busyName, "%s (%s) gives up after only %s: %v", w.id, kind, now-began, err)
+	case !served && early && now-began < p.OutageWait && failure.IsTransient(err):
+		w.checker.report(busyName, "%s (%s) waits only %s for an outage to end: %v", w.id, kind, now-began, err)
 	case now-max(began, p.calm()) > timeout+length+p.handoffLimit():
 		w.checker.report(busyName, "%s (%s) has waited %s for its turn", w.id, kind, now-began)
 	}
