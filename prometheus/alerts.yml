@@ -5,8 +5,9 @@
 # so on, instead of reason and name. Each rule accepts both spellings.
 #
 # The errors of a short outage stay in a five-minute rate long after it is over.
-# "x > x offset 1m" tells whether they go on. Unlike increase(x[1m]), it works with
-# one sample per minute. If yours are further apart, raise the offset to match.
+# "changes(x[15m:1m]) > 2" therefore requires errors in three of the last fifteen
+# minutes. One quick restart touches at most two, while a crash loop keeps adding
+# more. The rules need at least one sample per minute.
 groups:
   - name: redislock
     rules:
@@ -30,10 +31,10 @@ groups:
               or rate(redislock_renewals_total{redislock_outcome="failed"}[5m])
           ) / sum by (job) (rate(redislock_renewals_total[5m])) > 0.1
           and on (job) (
-            redislock_renewals_total{outcome="failed"} > redislock_renewals_total offset 1m
-              or redislock_renewals_total{redislock_outcome="failed"} > redislock_renewals_total offset 1m
+            changes(redislock_renewals_total{outcome="failed"}[15m:1m]) > 2
+              or changes(redislock_renewals_total{redislock_outcome="failed"}[15m:1m]) > 2
           )
-        for: 2m
+        for: 1m
         labels:
           severity: warning
         annotations:
@@ -41,7 +42,7 @@ groups:
           description: A lock is lost if no renewal succeeds before its lease ends. Check Redis and the network.
 
       # A service with few calls has minutes without errors even while Redis is down.
-      # So an outage is over only if Redis has also granted a lock or found it taken.
+      # So a few errors are ignored only if Redis has also granted a lock or found it taken.
       - alert: RedislockUnavailable
         expr: |
           sum by (job) (
@@ -53,11 +54,11 @@ groups:
               rate(redislock_acquisitions_total{outcome=~"acquired|taken"}[5m])
                 or rate(redislock_acquisitions_total{redislock_outcome=~"acquired|taken"}[5m])
             ) > 0 unless on (job) (
-              redislock_acquisitions_total{outcome=~"error|timeout"} > redislock_acquisitions_total offset 1m
-                or redislock_acquisitions_total{redislock_outcome=~"error|timeout"} > redislock_acquisitions_total offset 1m
+              changes(redislock_acquisitions_total{outcome=~"error|timeout"}[15m:1m]) > 2
+                or changes(redislock_acquisitions_total{redislock_outcome=~"error|timeout"}[15m:1m]) > 2
             )
           )
-        for: 2m
+        for: 1m
         labels:
           severity: critical
         annotations:

@@ -72,6 +72,7 @@ type scenario struct {
 	length   time.Duration
 	interval time.Duration          // of scrapes and evaluations; a minute by default
 	quorum   bool                   // there are two more servers, which stay well
+	oneHost  bool                   // only the first host uses the server that fails
 	setup    func(*fakeredis.Redis) // runs before the hosts start
 	fault    func(*fakeredis.Redis) // strikes at faultTime
 	fires    string                 // the only alert that does, if any
@@ -153,6 +154,9 @@ func (s scenario) run(t *testing.T) (series []map[string]string) {
 		}
 		scraper := newScraper(t)
 		for i := range 3 {
+			if s.oneHost && i == 1 {
+				servers = []*fakeredis.Redis{fakeredis.New(t)}
+			}
 			lk := newLocker(t, servers, scraper.addHost(i))
 			hosts.Go(func() {
 				if err := s.workload(ctx, lk); ctx.Err() == nil {
