@@ -192,14 +192,21 @@ func TestPageLogMessages(t *testing.T) {
 
 // The documented user must be able to lock, queue and hand off without warnings.
 func TestPageACL(t *testing.T) {
-	server := redisserver.Start(t)
-	line := regexp.MustCompile(`(?m)^ACL SETUSER app on >secret .+$`).FindString(readPage(t, "docs/deployments.md"))
+	line := regexp.MustCompile(`(?m)^user app on >secret .+$`).FindString(readPage(t, "docs/deployments.md"))
 	require.NotEmpty(t, line)
-	var words []any
-	for _, word := range strings.Fields(line) {
-		words = append(words, word)
+	rules := strings.Fields(line)[1:]
+	command := []any{"ACL", "SETUSER"}
+	for _, rule := range rules {
+		command = append(command, rule)
 	}
-	server.Do(t, words...)
+	server := redisserver.Start(t)
+	server.Do(t, command...)
+	t.Run("as a command", func(t *testing.T) { handOffAsApp(t, server) })
+	server.RestartWith(redisserver.WithConfig("user", rules...))
+	t.Run("after a restart", func(t *testing.T) { handOffAsApp(t, server) })
+}
+
+func handOffAsApp(t *testing.T, server *redisserver.Server) {
 	client := server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" })
 	var log bytes.Buffer // read only after both Lockers are idle
 	logger := slog.New(slog.NewTextHandler(&log, nil))

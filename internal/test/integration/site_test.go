@@ -36,7 +36,7 @@ func documentedACL(t *testing.T) []string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/deployments.md")
 	require.NoError(t, err)
-	match := regexp.MustCompile(`(?m)^ACL SETUSER app on >secret (.+)$`).FindSubmatch(page)
+	match := regexp.MustCompile(`(?m)^user app on >secret (.+)$`).FindSubmatch(page)
 	require.NotNil(t, match, "the page has no ACL line")
 	return strings.Fields(string(match[1]))
 }
