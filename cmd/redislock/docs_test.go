@@ -65,6 +65,30 @@ func TestDocsDeployScript(t *testing.T) {
 	require.Contains(t, string(output), "ssh web1")
 }
 
+// Many users begin every script with set -eu.
+func TestDocsScriptsInStrictShell(t *testing.T) {
+	t.Parallel()
+	requirePrograms(t, "/bin/bash", "gzip")
+	dir, url := t.TempDir(), startMiniredis(t)
+	for name, substr := range map[string]string{"deploy": "#!/bin/sh", "backup": "pipefail"} {
+		writeScript(t, dir, name, strings.Replace(docBlock(t, substr), "\n", "\nset -eu\n", 1))
+	}
+	for _, firstStep := range []string{"rsync", "dump"} {
+		writeScript(t, dir, firstStep, "#!/bin/sh\nexit $STATUS")
+	}
+	for _, lastStep := range []string{"ssh", "upload"} {
+		writeScript(t, dir, lastStep, "#!/bin/sh\necho done")
+	}
+	for name, line := range map[string]string{"deploy": "./deploy", "db": docCommand(t, "backup")} {
+		for _, status := range []int{1, 0} {
+			p := startShell(t, url, dir, "set -eu; PATH=$PWD:$PATH; STATUS="+strconv.Itoa(status)+" "+line)
+			require.Equal(t, status, p.wait(), "%s: %s", line, &p.stderr)
+			require.Equal(t, status == 0, p.stdout.String() == "done\n", line)
+			require.Equal(t, 1, invoke(t, url, "show", name).wait(), "%s is still taken", name)
+		}
+	}
+}
+
 // The first deploy starts a daemon, which later calls the script twice.
 func TestDocsDeployScriptLocksWhenItsDaemonCallsIt(t *testing.T) {
 	t.Parallel()

@@ -194,7 +194,16 @@ func TestRecipeHandOverHasOneReceiver(t *testing.T) {
 	})
 }
 
+// Unlike dash, bash would run an EXIT trap after a signal too.
 func TestPageShellRecipe(t *testing.T) {
+	for _, shell := range []string{"sh", "bash"} {
+		for _, flags := range []string{"-c", "-euc"} {
+			t.Run(shell+" "+flags, func(t *testing.T) { testShellRecipe(t, shell, flags) })
+		}
+	}
+}
+
+func testShellRecipe(t *testing.T, shell, flags string) {
 	cli, err := exec.LookPath("redis-cli")
 	if err != nil {
 		t.Skipf("no redis-cli: %v", err)
@@ -212,9 +221,8 @@ func TestPageShellRecipe(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o700))
 	}
-	// Unlike dash, bash would run an EXIT trap after a signal too.
 	run := func(then string) (string, int) {
-		cmd := exec.CommandContext(t.Context(), "bash", "-c", "export SCRIPT=$$; . ./deploy.sh")
+		cmd := exec.CommandContext(t.Context(), shell, flags, "export SCRIPT=$$; . ./deploy.sh")
 		cmd.Dir, cmd.Env = folder, append(os.Environ(), "THEN="+then, "PATH="+folder+string(os.PathListSeparator)+os.Getenv("PATH"))
 		out, _ := cmd.CombinedOutput()
 		return strings.TrimSpace(string(out)), cmd.ProcessState.ExitCode()
@@ -235,6 +243,7 @@ func TestPageShellRecipe(t *testing.T) {
 		status int
 		held   bool
 	}{
+		"exit 1":       {1, false},
 		"exit 3":       {3, false},
 		"exit 255":     {255, false}, // as from ssh
 		"kill $$":      {143, true},
@@ -248,4 +257,10 @@ func TestPageShellRecipe(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want.held, info.Held, then)
 	}
+
+	server.Do(t, "DEL", "lock:deploy")
+	out, status = run("redis-cli SHUTDOWN NOSAVE; exit 0")
+	require.Zero(t, status, "a failed release hid that the deploy is done: %s", out)
+	out, status = run("")
+	require.Equal(t, 75, status, out)
 }
