@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 	"github.com/redislock/redislock/schedule"
 )
 
-// README.md quotes one call from each test in this file.
+// README.md quotes the calls that this file tests.
 
 func TestReadmeSkipsWhenBusy(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
@@ -47,6 +48,21 @@ func TestReadmeSemaphore(t *testing.T) {
 	})
 }
 
+// rollUpHourly runs until the deadline of ctx.
+func rollUpHourly(ctx context.Context, locker *redislock.Locker, rollUp func(context.Context, time.Time) error) error {
+	hourly := schedule.CatchUp(schedule.Every(time.Hour), time.Hour)
+	err := schedule.Run(ctx, locker, "rollup", hourly, 30*time.Second,
+		func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
+			ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
+			defer cancel()
+			return rollUp(ctx, tick)
+		})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil
+	}
+	return err
+}
+
 func TestReadmeScheduledJob(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		time.Sleep(50 * time.Minute)
@@ -57,22 +73,25 @@ func TestReadmeScheduledJob(t *testing.T) {
 			ticks <- tick.UTC().Format("15:04")
 			return nil
 		}
-		runConcurrently(t, 3, func() error {
-			locker := redislock.New(r.Client())
-			hourly := schedule.CatchUp(schedule.Every(time.Hour), time.Hour)
-			err := schedule.Run(ctx, locker, "rollup", hourly, 30*time.Second,
-				func(ctx context.Context, tick time.Time, _ *redislock.Lock) error {
-					ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
-					defer cancel()
-					return rollUp(ctx, tick)
-				})
-			if errors.Is(err, context.DeadlineExceeded) {
-				return nil
-			}
-			return err
-		})
+		runConcurrently(t, 3, func() error { return rollUpHourly(ctx, redislock.New(r.Client()), rollUp) })
 		require.Len(t, ticks, 3)
 		require.Equal(t, []string{"00:00", "01:00", "02:00"}, []string{<-ticks, <-ticks, <-ticks})
+	})
+}
+
+func TestReadmeFailedJobStartsOnEveryHost(t *testing.T) {
+	require.Len(t, captures("(must be safe to repeat)", readPage(t, "README.md")), 1)
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, cancel := context.WithTimeout(t.Context(), 59*time.Minute)
+		defer cancel()
+		var starts atomic.Int32
+		runConcurrently(t, 4, func() error {
+			return rollUpHourly(ctx, redislock.New(r.Client(), redislock.WithLogger(nil)), func(context.Context, time.Time) error {
+				starts.Add(1)
+				return errors.New("one customer has no address")
+			})
+		})
+		require.EqualValues(t, 4, starts.Load())
 	})
 }
 
