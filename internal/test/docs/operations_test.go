@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // These tests check the advice in docs/operations.md.
@@ -52,6 +53,7 @@ func isOutage(err error) bool {
 }
 
 func TestOutageDiffersFromOtherErrors(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	client, server := startRedis(t)
 	locker := redislock.New(client)
 	try := func(ctx context.Context, ttl time.Duration) error {

@@ -53,6 +53,7 @@ func unindent(code string) string {
 // runProgram runs a program with a miniredis in place of each Redis address.
 func runProgram(t *testing.T, program string) {
 	t.Helper()
+	redisserver.SkipIfShort(t)
 	gotool, err := exec.LookPath("go")
 	if err != nil {
 		t.Skipf("cannot build the program: %v", err)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/leader"
 	"github.com/redislock/redislock/redislocktest"
 	"github.com/redislock/redislock/schedule"
@@ -124,6 +125,7 @@ func TestRecipeScheduledJob(t *testing.T) {
 }
 
 func TestRecipeHungJobIsTakenOver(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	for name, ignoresContext := range map[string]bool{"slow to stop": false, "ignores its context": true} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
@@ -244,6 +246,7 @@ func TestRecipeCommonLockLeavesTheTickToTheJob(t *testing.T) {
 }
 
 func TestRecipeLargeFleetFollowersSendNothingForATick(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	requestsForJob := func(hosts int) int32 {
 		var requests, runs atomic.Int32
 		fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
@@ -276,6 +279,7 @@ func TestRecipeLargeFleetFollowersSendNothingForATick(t *testing.T) {
 
 // The job takes a minute, and its ticks are at minutes 0, 10 and 20.
 func TestRecipeLargeFleetCompletesEachTickOnceAcrossLeaders(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	for name, at := range map[string]time.Duration{
 		"just before a tick": 10*time.Minute - time.Second,
 		"during the job":     10*time.Minute + 30*time.Second,
