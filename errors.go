@@ -46,9 +46,9 @@ var (
 	// ErrDetached means that the handle was given up with [Lock.Detach].
 	ErrDetached = errors.New("lock is detached")
 
-	// ErrNotRun means that WithLock, WithLocks or Once failed before calling
-	// its function. The error of a nested call matches it too; the Key of the
-	// [*Error] tells the two apart.
+	// ErrNotRun means that WithLock, TryWithLock, WithLocks or Once failed
+	// before calling its function. The error of a nested call matches it too;
+	// the Key of the [*Error] tells the two apart.
 	ErrNotRun = errors.New("function was not run")
 
 	// ErrNotReleased means that the function of WithLock, TryWithLock or

@@ -25,8 +25,8 @@ const releaseGrace = 25 * time.Millisecond
 // Renewal stops when Release is called. The handle ends as soon as the request
 // is sent, whatever the result. A request that fails in transit is repeated a
 // few times, each within the client's timeouts. On a quorum, each gets 5 s or
-// [WithNodeTimeout]. Without a reply, a lost lock can go unnoticed. Release logs
-// a warning if it sees another holder and cannot tell who came first.
+// [WithNodeTimeout]. Without a reply, a lost lock can go unnoticed. If a retry
+// finds another holder and cannot rule out an overlap, Release logs a warning.
 //
 // The lock is released even if ctx has ended. Release then returns within 50
 // ms, if need be with an error that matches ctx.Err(), and continues in the

@@ -24,8 +24,8 @@ local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 if held and mode == 'grow' then
-  -- An Extend reaches no replica, and this renewal finds its longer lease. Unless it
-  -- rewrites that lease, WAIT has nothing to wait for and counts every replica.
+  -- Write even if the lease is already longer: without a write, WAIT counts
+  -- replicas that never got it.
   local left = redis.call('PTTL', KEYS.lock)
   redis.call('PEXPIRE', KEYS.lock, left < tonumber(ttl) and ttl or string.format('%.0f', left))
   if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then

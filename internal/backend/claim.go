@@ -171,10 +171,10 @@ func (c *singleClaim) UndoLate(ctx context.Context, kept protocol.MinHold) {
 
 // released ends a claim whose lock is gone.
 //
-// An attempt times out, the next one gets the lock, and the holder releases it.
-// If the first runs only now, it takes the lock again with no owner. A lock that
-// ends without a release gets no such cleanup, because another process may have
-// resumed its token. c.mu must be held.
+// Suppose that an attempt times out, the next one gets the lock, and the holder
+// releases it. If the first runs only now, it takes the lock again with no owner.
+// A lock that ends without a release gets no such cleanup, because another
+// process may have resumed its token. c.mu must be held.
 func (c *singleClaim) released(ctx context.Context) {
 	c.ended, c.present = ctx, false
 	c.cleanUp(cleanup.LateRequest)

@@ -1,10 +1,10 @@
 // Package own tells a call's own failure from the cause of its context.
 //
-// Under errgroup, a database refuses a connection, and that error becomes the
-// cause of the context of our request in flight. The caller should find it in
-// our error. But if the library found it there, it would conclude that its own
-// dial had failed, and that nothing needs undoing. So the library decides with
-// [Is] and [As], which do not see the cause.
+// Suppose that a database refuses a connection, and an errgroup makes that error
+// the cause of the context of our request in flight. The caller should find it
+// in our error. But if the library found it there, it would conclude that its
+// own dial had failed, and that nothing needs undoing. So the library decides
+// with [Is] and [As], which do not see the cause.
 package own
 
 import (

@@ -11,7 +11,7 @@ import (
 // A Grace is how long a node of a quorum waits for a waiter that it has woken.
 type Grace struct {
 	Total  time.Duration
-	Stored time.Duration // the part that earlier releases allow; see lua/lib/turns.lua
+	Stored time.Duration // the part that earlier versions allow; see lua/lib/turns.lua
 }
 
 func (c *Config) isQuorum() bool { return c.TurnGrace != nil }

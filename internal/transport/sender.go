@@ -106,9 +106,9 @@ func (s *sender) exchange(batch []*Call) {
 
 // repeats reports whether to resend the commands that met a dead connection.
 //
-// A proxy hangs up on every request, and MinIdleConns refills the pool. Once a
-// request has been through that pool, all its connections are new. So the retries
-// that follow need not go through it again.
+// Suppose that a proxy hangs up on every request, and MinIdleConns refills the
+// pool. Once a request has been through that pool, all its connections are new.
+// So the retries that follow need not go through it again.
 func (s *sender) repeats(pool *retry.DeadConns, cmds []NoRetryCmd) bool {
 	err, emptied := deadConnError(cmds), s.emptied.Load()
 	switch {

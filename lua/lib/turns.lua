@@ -11,7 +11,7 @@
 -- include: pauses
 
 -- How many ms a woken waiter has to retry, and how many of them turn.deadline
--- includes. Earlier releases have a shorter grace. They would take a later deadline
+-- includes. Earlier versions have a shorter grace. They would take a later deadline
 -- for a step of the clock, and drop the waiter at once. So grace_left adds the rest.
 local grace, stored_grace
 -- Whether there are waiters or a turn to look after.

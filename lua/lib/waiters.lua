@@ -91,7 +91,7 @@ local function call_readers(caller)
 end
 
 -- While the lock is held, the first waiter has a proxy in the ordinary queue, so
--- that break.lua and the release of format 2 wake it too. The proxy's token is a
+-- that break.lua and format 2's release.lua wake it too. The proxy's token is a
 -- marker, which keeps the name for a moment and gives the waiter no right to it.
 --
 -- set_proxy makes ticket the one with a proxy, or none if it is nil. With renew, an
