@@ -1,0 +1,59 @@
+package docs
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
+)
+
+// These tests check the advice on restarts in docs/deployments.md. packOrder
+// has the TTL that it names.
+
+func patientLocker(r *fakeredis.Redis) *redislock.Locker {
+	r.CaptureDefaultLog()
+	client := r.Connect(func(o *redis.Options) { o.DialerRetries = 1 })
+	locker := redislock.New(client, redislock.WithOutageWait(15*time.Second))
+	return locker
+}
+
+func downFor(r *fakeredis.Redis, d time.Duration) {
+	r.Net.Down()
+	time.AfterFunc(d, r.Net.Up)
+}
+
+func TestNewCallOutlastsRestartButNotLongOutage(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		locker, pack := patientLocker(r), func(context.Context) error { return nil }
+		downFor(r, 13*time.Second) // the client needs a moment to reconnect
+		require.NoError(t, packOrder(t.Context(), locker, "42", pack))
+
+		downFor(r, 20*time.Second)
+		require.ErrorIs(t, packOrder(t.Context(), locker, "42", pack), redislock.ErrNotRun)
+	})
+}
+
+func TestAdvisedTTLOutlastsRestart(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		require.NoError(t, packOrder(t.Context(), patientLocker(r), "42", func(ctx context.Context) error {
+			time.Sleep(9900 * time.Millisecond) // the worst moment, just before a renewal
+			downFor(r, 15*time.Second)
+			time.Sleep(time.Minute)
+			return ctx.Err()
+		}))
+	})
+}
+
+func TestWorkThatEndsDuringRestartIsNotReleased(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		require.ErrorIs(t, packOrder(t.Context(), patientLocker(r), "42", func(context.Context) error {
+			downFor(r, 15*time.Second)
+			return nil
+		}), redislock.ErrNotReleased)
+	})
+}
