@@ -80,7 +80,7 @@ step_servers() {
 }
 
 step_compat() {
-	REDISLOCK_KVROCKS=$(server_dir "$KVROCKS")/kvrocks go test ./internal/test/compat
+	REDISLOCK_LONG_TESTS=1 REDISLOCK_KVROCKS=$(server_dir "$KVROCKS")/kvrocks go test ./internal/test/compat
 }
 
 step_nested() {

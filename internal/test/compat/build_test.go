@@ -6,6 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -20,17 +23,33 @@ type version string
 const (
 	current version = "current"
 
-	firstRelease   version = "6e5f13f" // format 1
-	secondRelease  version = "2080a2c" // format 2: another ticket
-	thirdRelease   version = "45d36f9" // format 3: shared holders, turns and ticks
-	fourthRelease  version = "e6c2439" // also marks the first ticket's score
-	fifthRelease   version = "418f6db"
-	sixthRelease   version = "a5c8543"
-	seventhRelease version = "f4e647e"
-	lastRelease    version = "e6e2aad"
+	// The releases that changed what is stored.
+	firstRelease  version = "6e5f13f" // format 1
+	secondRelease version = "2080a2c" // format 2: another ticket
+	thirdRelease  version = "45d36f9" // format 3: shared holders, turns and ticks
+	fourthRelease version = "e6c2439" // also marks the first ticket's score
 )
 
-var format3Releases = []version{thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease, lastRelease}
+// releases lists all releases, oldest first.
+var releases = readReleases()
+
+func readReleases() (list []version) {
+	text, err := os.ReadFile(filepath.Join(repoRoot, ".ci", "versions"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	match := regexp.MustCompile(`(?m)^RELEASES='([^']+)'`).FindSubmatch(text)
+	if match == nil {
+		log.Fatal(".ci/versions does not set RELEASES")
+	}
+	for commit := range strings.FieldsSeq(string(match[1])) {
+		list = append(list, version(commit))
+	}
+	return list
+}
+
+// releasesFrom returns oldest and every later release.
+func releasesFrom(oldest version) []version { return releases[slices.Index(releases, oldest):] }
 
 const repoRoot = "../../.."
 
@@ -40,6 +59,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	redisserver.SetDefaultParallelism(8)
 	var err error
 	if buildDir, err = os.MkdirTemp("", "compat"); err != nil {
 		log.Fatal(err)

@@ -17,11 +17,13 @@ import (
 // has all waiters register again. The order is not checked, since either passes
 // over a waiter that a busy machine delays.
 func TestFleetServesMarkedTicketAfterExpiry(t *testing.T) {
-	for _, c := range []struct{ finder, waiter version }{
-		{fourthRelease, current}, {current, fourthRelease}, {current, thirdRelease}, {current, secondRelease},
-		{fifthRelease, current}, {current, fifthRelease}, {sixthRelease, current}, {current, sixthRelease},
-		{lastRelease, current}, {current, lastRelease},
-	} {
+	redisserver.Long(t)
+	type roles struct{ finder, waiter version }
+	cases := []roles{{current, secondRelease}, {current, thirdRelease}}
+	for _, old := range releasesFrom(fourthRelease) {
+		cases = append(cases, roles{old, current}, roles{current, old})
+	}
+	for _, c := range cases {
 		t.Run(fmt.Sprint(c.finder, " serves ", c.waiter), func(t *testing.T) {
 			server := redisserver.Start(t)
 			holder, finder := startWorker(t, fourthRelease, server), startWorker(t, c.finder, server)
@@ -54,6 +56,7 @@ func TestFleetServesMarkedTicketAfterExpiry(t *testing.T) {
 // two of the waiter's own checks, about 3 and 5 s after it joined, so only the
 // announcement gets it the lock promptly. Further rounds allow for a busy machine.
 func TestFleetNoticesEndOfMinimumHold(t *testing.T) {
+	redisserver.Long(t)
 	const work, hold, prompt = 3300 * time.Millisecond, 3600 * time.Millisecond, 500 * time.Millisecond
 	withFormat3Releases(t, func(t *testing.T, from, to version) {
 		t.Parallel()

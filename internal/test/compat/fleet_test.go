@@ -31,7 +31,7 @@ func withEachRelease(t *testing.T, test exchange) {
 }
 
 func withFormat3Releases(t *testing.T, test exchange) {
-	for _, old := range format3Releases {
+	for _, old := range releasesFrom(thirdRelease) {
 		inBothDirections(t, old, test)
 	}
 }
@@ -42,6 +42,7 @@ func onEachDeployment(t *testing.T, test func(t *testing.T, servers []*redisserv
 }
 
 func TestFleetExclusion(t *testing.T) {
+	redisserver.Long(t)
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 			holder, other := startWorker(t, from, servers...), startWorker(t, to, servers...)
@@ -59,6 +60,7 @@ func TestFleetExclusion(t *testing.T) {
 }
 
 func TestFleetServesWaitersInOrder(t *testing.T) {
+	redisserver.Long(t)
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		holder := startWorker(t, from, server)
@@ -90,6 +92,7 @@ func TestFleetServesWaitersInOrder(t *testing.T) {
 }
 
 func TestFleetHandsOffByPush(t *testing.T) {
+	redisserver.Long(t)
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		holder, waiter := startWorker(t, from, server), startWorker(t, to, server)
@@ -113,6 +116,7 @@ func TestFleetHandsOffByPush(t *testing.T) {
 // versions kept separate records. Moving the record ahead of the clock shows
 // that they share it.
 func TestFleetSharesFenceRecord(t *testing.T) {
+	redisserver.Long(t)
 	withEachRelease(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		a, b := startWorker(t, from, server), startWorker(t, to, server)
@@ -131,6 +135,7 @@ func TestFleetSharesFenceRecord(t *testing.T) {
 }
 
 func TestFleetUnderContention(t *testing.T) {
+	redisserver.Long(t)
 	onEachDeployment(t, contend)
 	t.Run("quorum with a node down", func(t *testing.T) {
 		servers := redisserver.StartMany(t, 5)
@@ -145,7 +150,7 @@ func TestFleetUnderContention(t *testing.T) {
 func contend(t *testing.T, servers []*redisserver.Server) {
 	const share = 20
 	var workers []*worker
-	versions := []version{secondRelease, current, thirdRelease, current, fourthRelease, fifthRelease, sixthRelease, seventhRelease, lastRelease, current}
+	versions := append([]version{current, current, current}, releasesFrom(secondRelease)...)
 	for _, v := range versions {
 		workers = append(workers, startWorker(t, v, servers...))
 	}

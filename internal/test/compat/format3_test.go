@@ -24,6 +24,7 @@ func inFormat3(t *testing.T, test func(t *testing.T, start func(version) *worker
 }
 
 func TestFleetSharesReadLocks(t *testing.T) {
+	redisserver.Long(t)
 	inFormat3(t, func(t *testing.T, start func(version) *worker, from, to version) {
 		a, b, writer := start(from), start(to), start(from)
 		fenceA, fenceB := a.acquireBy("AcquireShared", ""), b.acquireBy("AcquireShared", "")
@@ -53,6 +54,7 @@ func TestFleetSharesReadLocks(t *testing.T) {
 }
 
 func TestFleetSharesPermits(t *testing.T) {
+	redisserver.Long(t)
 	withFormat3Releases(t, func(t *testing.T, from, to version) {
 		server := redisserver.Start(t)
 		a, b := startWorker(t, from, server), startWorker(t, to, server)
@@ -80,12 +82,13 @@ func TestFleetSharesPermits(t *testing.T) {
 // which needs the versions to respect each other's turns. The exact order is not
 // checked, since a quorum passes over a waiter that a busy machine delays.
 func TestFleetTakesTurns(t *testing.T) {
+	redisserver.Long(t)
 	const share = 15
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 		var readers, writers, satisfied atomic.Int64
 		var callers []func()
 		deadline := time.Now().Add(4 * timeout)
-		for _, v := range append([]version{current}, format3Releases...) {
+		for _, v := range append([]version{current}, releasesFrom(thirdRelease)...) {
 			for method, holders := range map[string]*atomic.Int64{"Acquire": &writers, "AcquireShared": &readers} {
 				w := startWorker(t, v, servers...)
 				callers = append(callers, func() {
@@ -119,6 +122,7 @@ func TestFleetTakesTurns(t *testing.T) {
 }
 
 func TestFleetSharesTicks(t *testing.T) {
+	redisserver.Long(t)
 	inFormat3(t, func(t *testing.T, start func(version) *worker, from, to version) {
 		a, b := start(from), start(to)
 		once := func(w *worker, hour int) (ran bool) {

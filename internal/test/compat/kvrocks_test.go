@@ -45,6 +45,7 @@ func startKvrocks(t *testing.T) *redis.Client {
 
 // Waiters poll on Kvrocks, so this test does not check their order.
 func TestKvrocks(t *testing.T) {
+	redisserver.Long(t)
 	client := startKvrocks(t)
 	locker, other := redislock.New(client), redislock.New(client)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
@@ -111,6 +112,7 @@ func TestKvrocks(t *testing.T) {
 }
 
 func TestKvrocksCheck(t *testing.T) {
+	redisserver.Long(t)
 	findings, err := redislock.New(startKvrocks(t)).Check(t.Context())
 	require.NoError(t, err)
 	var codes []string

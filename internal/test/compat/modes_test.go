@@ -21,6 +21,7 @@ func (w *worker) acquireBy(method string, arg any) (fence int64) {
 }
 
 func TestFleetSharedHoldersExcludeSecondRelease(t *testing.T) {
+	redisserver.Long(t)
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 		reader, old := startWorker(t, current, servers...), startWorker(t, secondRelease, servers...)
 		fences := []int64{reader.acquireBy("AcquireShared", ""), reader.acquireBy("AcquireShared", "")}
@@ -33,6 +34,7 @@ func TestFleetSharedHoldersExcludeSecondRelease(t *testing.T) {
 }
 
 func TestFleetSecondReleaseKeepsItsPlaceAmongSharedWaiters(t *testing.T) {
+	redisserver.Long(t)
 	for _, method := range []string{"AcquireShared", "AcquireOneOfTwo"} {
 		t.Run(method, func(t *testing.T) {
 			server := redisserver.Start(t)
@@ -63,6 +65,7 @@ func TestFleetSecondReleaseKeepsItsPlaceAmongSharedWaiters(t *testing.T) {
 
 // Every caller competes until all have had their share.
 func TestFleetSharedContentionStarvesNoOne(t *testing.T) {
+	redisserver.Long(t)
 	const share = 30
 	for method, limit := range map[string]int64{"AcquireShared": 4, "AcquireOneOfTwo": 2} {
 		t.Run(method, func(t *testing.T) {
@@ -101,6 +104,7 @@ func TestFleetSharedContentionStarvesNoOne(t *testing.T) {
 
 // The second release has no queue on a quorum, and takes a free lock again at once.
 func TestFleetBusySecondReleaseStarvesNoReader(t *testing.T) {
+	redisserver.Long(t)
 	onEachDeployment(t, func(t *testing.T, servers []*redisserver.Server) {
 		reader, old := startWorker(t, current, servers...), startWorker(t, secondRelease, servers...)
 		var sections atomic.Int64
@@ -134,6 +138,7 @@ func TestFleetBusySecondReleaseStarvesNoReader(t *testing.T) {
 // The order is not checked: an old script has the waiters register again after
 // the hold, and passes over one that a busy machine delays by 50 ms.
 func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
+	redisserver.Long(t)
 	const hold = 2 * time.Second
 	inBothDirections(t, secondRelease, func(t *testing.T, from, to version) {
 		for _, methods := range [][]string{{"Acquire", "AcquireShared", "Acquire"}, {"AcquireShared", "Acquire", "AcquireShared"}} {
@@ -176,6 +181,7 @@ func TestFleetServesEveryWaiterAfterMinHold(t *testing.T) {
 }
 
 func TestFleetServesWaiterOfFirstRelease(t *testing.T) {
+	redisserver.Long(t)
 	for _, method := range []string{"Acquire", "AcquireShared"} {
 		t.Run(method, func(t *testing.T) {
 			server := redisserver.Start(t)
