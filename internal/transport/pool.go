@@ -22,12 +22,17 @@ type pooled interface {
 	Options() *redis.Options
 }
 
-// poolSizeOf returns the size of the pool of a client for one server.
+// poolSizeOf returns how many connections a client for one server can use at once.
+// Beyond MaxActiveConns, go-redis fails a request instead of queueing it.
 func poolSizeOf(client any) int {
-	if d, _ := detect(reflect.ValueOf(client), 0); d.Options != nil {
-		return d.Options.PoolSize
+	d, _ := detect(reflect.ValueOf(client), 0)
+	switch {
+	case d.Options == nil:
+		return assumedPoolSize
+	case d.Options.MaxActiveConns > 0:
+		return min(d.Options.PoolSize, d.Options.MaxActiveConns)
 	}
-	return assumedPoolSize
+	return d.Options.PoolSize
 }
 
 // shortageOf describes the client's pool if all its connections are in use. It
