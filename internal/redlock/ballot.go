@@ -81,6 +81,12 @@ func (op *operation) handBack(b *ballot) *round {
 	}
 	op.bound = op.fenceOf(b)
 	args := protocol.HandBackArgs{Token: op.Token, Bound: op.bound, To: b.from, Ticket: op.ticketToQueue(), Place: op.place}
+	// Suppose that only this waiter is cut off from the majority. Back at the front,
+	// it would keep these nodes from the waiters that need them. A later attempt
+	// restores its place.
+	if !b.mayBeHeard() {
+		args.Ticket = ""
+	}
 	nodes := slices.DeleteFunc(slices.Clone(op.quorum.nodes), func(n *node) bool { return b.fences[n] == 0 })
 	clear(b.fences)
 	return op.send(nodes, func(n *node, reply string) (bool, error) {

@@ -54,6 +54,9 @@
 // is over. The grace is as long as a node may take, so a distant process gets its
 // turn. A waiter that misses it regains its place with its next attempt.
 //
+// A handback queues the waiter again, unless it cannot reach a majority. Such a
+// waiter can never win, so it must not stay ahead of those that can.
+//
 // Two things happen without a message, and only an attempt reveals them. The
 // woken waiter may be frozen, so a release also asks the next few to check. The
 // holder may die, so each waiter checks after the end of the lease, the later

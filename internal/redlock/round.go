@@ -124,13 +124,19 @@ func (r *round) decided() bool {
 
 // onlySuspectsLeft reports whether a majority has voted and only suspect nodes
 // remain. Waiting for a dead node would cost a node timeout for each tie.
-func (r *round) onlySuspectsLeft() bool {
+func (r *round) onlySuspectsLeft() bool { return r.heard() && r.expected() == 0 }
+
+// mayBeHeard reports whether a majority has answered or is expected to.
+func (r *round) mayBeHeard() bool { return r.yes+r.no+r.expected() >= r.quorum.majority() }
+
+// expected returns the number of pending votes whose nodes are not suspect.
+func (r *round) expected() (n int) {
 	for i, v := range r.votes {
 		if v.pending && !r.quorum.nodes[i].health.suspect() {
-			return false
+			n++
 		}
 	}
-	return r.heard()
+	return n
 }
 
 // noQuorum returns the [Error] of a round that was neither won nor lost.

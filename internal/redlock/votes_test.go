@@ -202,7 +202,7 @@ func TestHandBackSkipsSupersededBallot(t *testing.T) {
 		handBack := func(attempt int, nodes ...int) bool {
 			op := c.begin(t.Context(), time.Minute, time.Time{})
 			defer op.end()
-			b := &ballot{number: attempt, fences: make(map[*node]int64)}
+			b := &ballot{round: &round{quorum: q}, number: attempt, fences: make(map[*node]int64)}
 			for _, i := range nodes {
 				b.grant(q.nodes[i], 1)
 			}

@@ -31,7 +31,7 @@
 //	outage    no lock is lost if Redis recovers before the lease ends
 //	distant   no call fails and no lock is lost while all replies are slow
 //	map       a quorum across regions serves every process, and keeps granting
-//	          with a slow or faulty minority
+//	          with a slow or faulty minority, or beside processes with broken links
 //	shutdown  a process that shuts down gracefully leaves no lock
 //	sets      of simultaneous tries for a free set, exactly one wins
 //	standby   after faults, every tick is completed once and somebody leads

@@ -15,6 +15,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/redlock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -36,6 +37,7 @@ const (
 	tryWork       workload = "tries"    // try one name again and again
 	standbyWork   workload = "leader"   // share a scheduled job and an election
 	arrivalWork   workload = "arrivals" // wait for one name with deadlines, near a majority
+	linkWork      workload = "links"    // wait for one name over broken links; see links_test.go
 )
 
 // A siteMap says where the servers are, and how far apart the sites.
@@ -53,6 +55,10 @@ func (p *plan) siteMap(r rng) {
 	}
 	if newRNG(p.Seed, "slow minority").chance(0.1) {
 		p.slowMinority(r)
+		return
+	}
+	if newRNG(p.Seed, "lost links").chance(0.15) {
+		p.brokenLinks(r)
 		return
 	}
 	sites := 2 + r.IntN(3)
@@ -161,6 +167,9 @@ func (w *worker) runOnMap() {
 		return
 	case arrivalWork:
 		w.runArrivalsOnMap()
+		return
+	case linkWork:
+		w.runOnLinks()
 		return
 	}
 	for sleep(w.ctx, w.rng.upTo(w.plan.Pause)) {
@@ -351,8 +360,14 @@ func (l mapLog) Handle(_ context.Context, r slog.Record) error {
 // map 390 a set ties, in map 10 the nodes disagree on whose turn it is, and map
 // 525 has a slow minority.
 func TestMaps(t *testing.T) {
-	s := settings{tags: []string{string(mapWorld)}}
-	for _, seed := range []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 390, 525} {
+	redisserver.SkipIfShort(t)
+	requireSeedsPass(t, string(mapWorld), 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 390, 525)
+}
+
+// requireSeedsPass runs a world with the given tag for each seed.
+func requireSeedsPass(t *testing.T, tag string, seeds ...uint64) {
+	s := settings{tags: []string{tag}}
+	for _, seed := range seeds {
 		p := s.plan(t, seed)
 		if r := simulate(t, p); len(r.violations) > 0 {
 			t.Errorf("seed %d %v: %s\n%s", p.Seed, p.tags(), r.violations[0], toJSON(t, p))
@@ -362,6 +377,7 @@ func TestMaps(t *testing.T) {
 
 // TestChosenMaps runs layouts that are common in practice, but rare among the seeds.
 func TestChosenMaps(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	const ms = time.Millisecond
 	twoSites := func(d time.Duration) [][]time.Duration { return [][]time.Duration{{ms, d}, {d, ms}} }
 	reader := processPlan{Hold: time.Second, Modes: []mode{{Shared: true}}}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 const (
@@ -90,6 +92,7 @@ func (s *totals) add(r result) {
 }
 
 func TestSimulation(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	s := readSettings(t)
 	sum := totals{Faults: make(map[faultKind]int)}
 	for began, seed := time.Now(), s.seed; ; seed += s.stride {

@@ -82,10 +82,12 @@ func (w *world) run(ctx context.Context) {
 	for i := range w.plan.Faults {
 		wg.Go(func() { w.inject(&w.plan.Faults[i]) })
 	}
-	switch w.plan.Kind {
-	case recoveryWorld:
+	switch {
+	case w.plan.Kind == recoveryWorld:
 		wg.Go(w.watchRecovery)
-	case mapWorld:
+	case w.plan.Kind == mapWorld && w.plan.Map.Work == linkWork:
+		wg.Go(w.watchLinks)
+	case w.plan.Kind == mapWorld:
 		wg.Go(w.watchMap)
 		wg.Go(w.watchTurns)
 	}

@@ -139,6 +139,9 @@ var faults = []fault{
 	{"a quorum takes a distant server for a frozen one", "map", []patch{
 		{"internal/redlock/timeout.go", "500 * time.Millisecond", "50 * time.Millisecond"},
 	}},
+	{"a waiter that reaches a minority stays first", "links", []patch{
+		{"internal/redlock/ballot.go", "!b.mayBeHeard()", "false"},
+	}},
 	{"a release on a quorum wakes no waiter", "hot,quorum,exclusive", []patch{
 		{"lua/lib/turns.lua", "push(first)", ""},
 	}},

@@ -33,7 +33,7 @@ func main() {
 	findFaults := flag.Bool("faults", false, "inject known bugs one at a time and report how soon each is found")
 	all := flag.Bool("all", false, "continue after a failure and print every one")
 	only := flag.String("only", "", "with -faults: inject only those whose name contains this text")
-	tags := flag.String("tags", "", "run only worlds with these comma-separated tags: a kind of world or fault; single, quorum or cluster; exclusive, shared or limited; hooks; for recovery worlds, alone (one fault) and nagging (impatient calls throughout); for map worlds, writers, readers, pairs, tries, leader or arrivals")
+	tags := flag.String("tags", "", "run only worlds with these comma-separated tags: a kind of world or fault; single, quorum or cluster; exclusive, shared or limited; hooks; outage wait; for recovery worlds, alone (one fault) and nagging (impatient calls throughout); for map worlds, writers, readers, pairs, tries, leader, arrivals or links")
 	flag.Parse()
 	switch {
 	case *worlds > 0:
