@@ -142,9 +142,12 @@ func New(client Client, opts ...Option) *Locker {
 //
 // NewQuorum waits up to a second for the servers' run IDs (INFO server). It
 // uses them to detect two addresses of one server. A silent server is asked
-// again before its first vote. NewQuorum returns an error if a server is listed
-// twice or forbids INFO; if clients is empty or contains nil, a [redis.Ring] or
-// a [redis.ClusterClient], wrapped or not; and if [WithReplicas] or
+// again before its first vote. So is one that rejects the password, has an
+// invalid certificate or forbids INFO, and the Locker logs a warning about it.
+//
+// NewQuorum returns an error if such refusals leave no majority; if a server is
+// listed twice; if clients is empty or contains nil, a [redis.Ring] or a
+// [redis.ClusterClient], wrapped or not; and if [WithReplicas] or
 // [WithStrictReplicas] is given.
 func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	if err := checkClients(clients); err != nil {
@@ -172,6 +175,7 @@ func NewQuorum(clients []Client, opts ...Option) (*Locker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("redislock: NewQuorum: %w", err)
 	}
+	o.log.Wait(context.Background()) // a short job may exit before a warning is written
 	lk.deployment = diagnose.Deployment{Config: o.config(), Quorum: true, NodeTimeout: o.nodeTimeout}
 	for i, s := range servers {
 		lk.deployment.Servers = append(lk.deployment.Servers, diagnose.Server{Addr: s.Addr, Client: clients[i], Conn: s.Conn})

@@ -12,6 +12,7 @@ const (
 	futureTickRecord = "redislock: a job is skipped until a tick in the future; delete its record to reset it"
 	earlyTickRecord  = "redislock: a job runs before its tick is due on the server's clock; check the clocks"
 	lostServerRecord = "redislock: a server of the quorum keeps failing"
+	refusalRecord    = "redislock: a server of the quorum cannot be used; going on without it"
 )
 
 // A noticeHandler is a slog.Handler that turns those messages into notices.
@@ -24,7 +25,7 @@ func (h noticeHandler) WithGroup(string) slog.Handler                { return h 
 func (h noticeHandler) Handle(_ context.Context, record slog.Record) error {
 	attrs := make(map[string]slog.Value)
 	for a := range record.Attrs {
-		if err, ok := a.Value.Any().(error); ok && isRejection(err) {
+		if err, ok := a.Value.Any().(error); ok && isRejection(err) && record.Message == outageRecord {
 			return nil // awaitRejection reports it
 		}
 		attrs[a.Key] = a.Value
@@ -38,6 +39,8 @@ func (h noticeHandler) Handle(_ context.Context, record slog.Record) error {
 			name, formatTick(attrs["until"].Time()), attrs["record"])
 	case earlyTickRecord:
 		h.r.notices.addf("%q runs %s early by the clock of Redis; check the clocks", name, formatDuration(attrs["ahead"].Duration()))
+	case refusalRecord:
+		h.r.notices.addf("going on without the quorum's server %s: %s", attrs["addr"], attrs["error"])
 	case lostServerRecord:
 		h.r.notices.addf("the quorum's server %s keeps failing: %s", attrs["addr"], attrs["error"])
 	}

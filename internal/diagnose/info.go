@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+
+	"github.com/redislock/redislock/internal/failure"
 )
 
 // info holds the fields of a reply to INFO.
@@ -65,6 +67,8 @@ func (c *check) checkSettings(ctx context.Context) error {
 		return errors.New("the server is a sentinel, so use redis.NewFailoverClient")
 	}
 	switch policy, evicts := fields.evictionPolicy(); {
+	case c.d.Quorum && failure.HasState(err, "NOPERM"): // it gets no vote without its run ID
+		return err
 	case isRefusal(err):
 		c.report(codeUnknown, "INFO is refused (%v); allow +info, or %s", err, verify)
 	case err != nil:

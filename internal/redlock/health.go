@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redislock/redislock/internal/failure"
+	"github.com/redislock/redislock/internal/own"
 )
 
 const (
@@ -39,6 +40,9 @@ func (h *health) admit(roundTrip time.Duration) error {
 		return nil
 	}
 	if now.Before(h.nextProbe) {
+		if refusedToIdentify(h.lastErr) { // a caller must not take that for an outage
+			return h.lastErr
+		}
 		return &skippedError{fmt.Errorf("no answer for %s", now.Sub(h.since).Round(time.Millisecond))}
 	}
 	h.nextProbe = now.Add(max(roundTrip, probeInterval))
@@ -59,13 +63,17 @@ func (h *health) record(err error) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failed = err != nil && !failure.IsServerReply(err); !h.failed {
+	if h.failed = err != nil && (!failure.IsServerReply(err) || refusedToIdentify(err)); !h.failed {
 		h.since = time.Time{}
 	}
 	if !failure.IsContextError(err) {
 		h.lastErr = err
 	}
 }
+
+// refusedToIdentify reports whether a request was not sent because the node refused
+// to be identified. Such a node counts as down, or each request would dial it anew.
+func refusedToIdentify(err error) bool { return isRefusal(err) && own.As(err, new(*skippedError)) }
 
 // suspect reports whether the node's last request went unanswered.
 func (h *health) suspect() bool {

@@ -1,6 +1,7 @@
 package redlock
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -39,34 +40,50 @@ func (e *sameServerError) Error() string {
 
 func (e *sameServerError) RedisError() {}
 
-// identify asks all nodes for their run IDs. A node that does not answer in
-// time is asked again before its first request. It is not suspect, since a
-// distant one can take longer than that to connect.
+// identify asks all nodes for their run IDs. A node that refuses, or does not
+// answer in time, is asked again before its first request. A silent one is not
+// suspect, since a distant one can take longer than that to connect.
 func (q *Quorum) identify() error {
 	ctx, cancel := context.WithTimeout(context.Background(), IdentifyLimit)
 	defer cancel()
-	results := make(chan error, len(q.nodes))
+	results := make(chan outcome, len(q.nodes))
 	for _, n := range q.nodes {
 		n.identify(ctx, IdentifyLimit, func(err error) {
-			if n.health.record(err); err != nil {
-				err = fmt.Errorf("%s: %w", n, err)
-			}
-			results <- err
+			n.health.record(err)
+			results <- outcome{node: n, err: err}
 		})
 	}
+	refusals := 0
 	for range q.nodes {
 		select {
-		case err := <-results:
+		case o := <-results:
 			// A refused certificate may show as a mere reset, so failing for it
 			// would make a program start only some of the time.
-			if err != nil && !failure.IsTransient(err) && !failure.IsCertificateRefused(err) {
-				return err
+			if isRefusal(o.err) && !failure.IsCertificateRefused(o.err) {
+				refusals++
+			}
+			if refusals > q.minority() || own.As(o.err, new(*sameServerError)) {
+				return fmt.Errorf("%s: %w", o.node, o.err)
 			}
 		case <-ctx.Done():
-			return nil
 		}
 	}
+	for _, n := range q.nodes {
+		n.warnOfRefusal(n.health.lastError())
+	}
 	return nil
+}
+
+// isRefusal reports whether a node could not be identified for a reason that a
+// prompt retry does not cure, such as a wrong password.
+func isRefusal(err error) bool { return err != nil && !failure.IsTransient(err) }
+
+// warnOfRefusal logs the first refusal of n. The majority hides it from the
+// callers, and a short job ends before the node is reported as failing.
+func (n *node) warnOfRefusal(err error) {
+	if isRefusal(err) && !n.refused.Swap(true) {
+		n.quorum.log.Warn("redislock: a server of the quorum cannot be used; going on without it", "addr", cmp.Or(n.Addr, n.String()), "error", err)
+	}
 }
 
 // identify checks in the background that no other node has n's run ID, and

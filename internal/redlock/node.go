@@ -23,6 +23,7 @@ type node struct {
 	cleaner *cleanup.Cleaner
 
 	identified atomic.Bool
+	refused    atomic.Bool // see warnOfRefusal
 	timer      transport.NodeTimer
 	health     health
 	downtime   downtime
@@ -92,6 +93,7 @@ func (n *node) start(ctx context.Context, r transport.Request, p *pace, outcomes
 		return c
 	}
 	n.identify(ctx, p.majorityTimeout, func(err error) {
+		n.warnOfRefusal(err)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			finish("", &skippedError{err})
 		} else {

@@ -40,7 +40,8 @@ type Quorum struct {
 }
 
 // New returns the backend for a majority of servers. A zero timeout selects
-// the default node timeout. It fails if a server is listed twice.
+// the default node timeout. It fails if a server is listed twice, or if refusals
+// leave no majority.
 func New(servers []Server, cfg *protocol.Config, timeout time.Duration, hooks cleanup.Hooks, log Log) (*Quorum, error) {
 	q := &Quorum{cfg: *cfg, timeout: timeout, log: log}
 	q.cfg.TurnGrace = q.turnGrace
