@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/retry"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -39,6 +40,7 @@ func timeOutAcquires(t *testing.T, lk *redislock.Locker, n int, pause, deadline,
 
 // For ten seconds, 300 calls a second time out before Redis can reply.
 func TestCleanupKeepsUpWithFailingCalls(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for _, timeouts := range []bool{false, true} {
 		t.Run(fmt.Sprint("ContextTimeoutEnabled=", timeouts), func(t *testing.T) {
@@ -54,6 +56,7 @@ func TestCleanupKeepsUpWithFailingCalls(t *testing.T) {
 }
 
 func TestMassCancellationLeavesNoTickets(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const names = 500 // more than eight unbatched workers could withdraw in 15 s
@@ -120,6 +123,7 @@ func TestMassCancellationLeavesNoLocks(t *testing.T) {
 
 // Redis stalls for ten seconds while calls keep failing.
 func TestCleanupIsBoundedDuringStall(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		lk := r.locker()
 		lock, err := lk.TryAcquire(t.Context(), "warm", time.Second)
@@ -284,6 +288,7 @@ func TestCleanupDoesNotDelayOtherRequests(t *testing.T) {
 
 // Acquisitions time out while one of three nodes is stalled.
 func TestQuorumCleanupIsPerNode(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		for _, r := range q.nodes {
 			r.SetRTT(50 * time.Millisecond)

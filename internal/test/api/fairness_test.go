@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -46,6 +47,7 @@ func takeTurnsFor(t *testing.T, d time.Duration, goroutines int, lockers ...*red
 // Without subscriptions, processes poll. A process that always has a local
 // waiter must not keep the lock forever.
 func TestPollingProcessesDoNotStarveEachOther(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.refuseSubscriptions()

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // defaultRetention is the lifetime of a fence record that the manual states.
@@ -45,6 +46,7 @@ func TestFencesGrowIfClockGoesBackWithinRetention(t *testing.T) {
 }
 
 func TestLockHeldForHoursKeepsFenceAndAge(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const hours = 2 * time.Hour
 	for name, c := range map[string]struct {

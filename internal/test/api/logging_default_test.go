@@ -11,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -72,6 +73,7 @@ func TestIncidentsReachTheDefaultLogger(t *testing.T) {
 }
 
 func TestOutageLogsLittleBesideItsLossesByDefault(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const names = 50
 		r.CaptureDefaultLog()

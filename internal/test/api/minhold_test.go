@@ -16,6 +16,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -579,6 +580,7 @@ func TestEarlyReleaseKeepsNameForMinHold(t *testing.T) {
 }
 
 func TestMinHoldsFollowInOrderAtLinearCost(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const processes, rtt = 50, 4 * time.Millisecond
 	// The short hold ends before the first waiter can respond to the release.

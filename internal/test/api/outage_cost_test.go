@@ -17,6 +17,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // holdMany acquires n renewed locks whose names begin with prefix.
@@ -31,6 +32,7 @@ func holdMany(t *testing.T, lk *redislock.Locker, prefix string, n int, ttl time
 }
 
 func TestOutageCostsNoGoroutinePerLock(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const n, ttl = 4000, 30 * time.Second
 		var lost atomic.Int32

@@ -11,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/retry"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -125,6 +126,7 @@ func forEachPool(t *testing.T, test func(t *testing.T, p *runningPool, call limi
 }
 
 func TestPoolRecoversFromSlowSpell(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	forEachPool(t, func(t *testing.T, p *runningPool, _ limitedCall) {
 		failed, _ := p.during(func() { p.slowDown(5, 6*time.Second) })
 		require.Positive(t, failed)
@@ -224,6 +226,7 @@ func TestPoolOfSetsKeepsPlainOrder(t *testing.T) {
 // The impatient caller begins one overload after another. None of them may inherit
 // the limit of the calls that missed during the slow spell.
 func TestPoolRecoversBesideAnImpatientCaller(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for kind, call := range limitedCalls {
 		t.Run(kind, func(t *testing.T) {
@@ -245,6 +248,7 @@ func TestPoolRecoversBesideAnImpatientCaller(t *testing.T) {
 }
 
 func TestPoolWithLongLimitsRecoversInStatedTime(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	const limit = time.Minute
 	// The worst case is a spell that ends just as an overload begins.
 	for spell := 3 * limit; spell <= 6*limit; spell += limit / 6 {

@@ -177,6 +177,7 @@ func countOutcomes(outcomes []*outcome, match func(*outcome) bool) (n int) {
 func isCompleted(o *outcome) bool { return o.completed }
 
 func TestOverloadKeepsThroughput(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const ms = time.Millisecond
 	for _, l := range []openLoad{
@@ -239,6 +240,7 @@ func TestTimeoutsDoNotFloodASlowRedis(t *testing.T) {
 }
 
 func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
 	for name, mode := range lockModes {
@@ -260,6 +262,7 @@ func TestOverloadLeavesTimeForWorkAfterTheLock(t *testing.T) {
 // Redis itself is the bottleneck, so every request for a call that is about to
 // give up takes a turn from one that could finish.
 func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const limit, section, after = 300 * time.Millisecond, 5 * time.Millisecond, 30 * time.Millisecond
 	for name, mode := range lockModes {
@@ -281,6 +284,7 @@ func TestOverloadKeepsASlowRedisUseful(t *testing.T) {
 
 // A round through all processes takes longer than any call has.
 func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const warmUp, cycles = 200, 400
 	for name, mode := range lockModes {
@@ -301,6 +305,7 @@ func TestOverloadWastesNoTurnsAmongManyProcesses(t *testing.T) {
 }
 
 func TestOneSlowHolderIsNoOverload(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const limit = 2 * time.Second
 	for name, mode := range lockModes {
@@ -332,6 +337,7 @@ func TestOneSlowHolderIsNoOverload(t *testing.T) {
 
 // Every twentieth call has more time than the others.
 func TestOverloadServesPatientCalls(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const short = 200 * time.Millisecond
 	for kind, call := range limitedCalls {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -134,6 +135,7 @@ func TestPollingBacksOffToPollInterval(t *testing.T) {
 // The lock changes hands many times while a process waits. Resetting the
 // backoff each time would cost an extra request per turn.
 func TestContendedNameRarelyPolls(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const processes, goroutines, section = 8, 8, 5 * time.Millisecond

@@ -320,6 +320,7 @@ func TestQuorumWaitersOutlastOutage(t *testing.T) {
 }
 
 func TestQuorumServesAllContenders(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for _, n := range []int{3, 5} {
 		inQuorum(t, n, func(t *testing.T, q *fakeQuorum) {

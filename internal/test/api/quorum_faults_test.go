@@ -52,6 +52,7 @@ func (in *faultInjector) inject() {
 // Processes contend while requests of every kind are lost, cut or delayed. The
 // nodes keep their data. Rare interleavings need more seeds and longer runs.
 func TestQuorumExclusionUnderFaults(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for seed := range uint64(redisserver.Rounds(2, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/redlock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -102,6 +103,7 @@ func TestQuorumFailedTryBlamesNoHealthyNode(t *testing.T) {
 
 // A dead node costs only a few probes, and is used again once it is back.
 func TestQuorumSilentNodeCostsLittle(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	for name, c := range map[string]struct{ begin, end func(*fakeredis.Network) }{
 		"silent": {(*fakeredis.Network).Stall, (*fakeredis.Network).Unstall},
 		"down":   {(*fakeredis.Network).Down, (*fakeredis.Network).Up},

@@ -13,6 +13,7 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -101,6 +102,7 @@ func TestQuorumReleaseIgnoresRivalWithMinority(t *testing.T) {
 }
 
 func TestContendedQuorumLogsNoSecondHolder(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for _, rtt := range []time.Duration{time.Millisecond, 70 * time.Millisecond, 200 * time.Millisecond} {
 		t.Run(rtt.String(), func(t *testing.T) {

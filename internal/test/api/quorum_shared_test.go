@@ -142,6 +142,7 @@ func TestQuorumResumedReadersHaveDistinctFences(t *testing.T) {
 }
 
 func TestQuorumReadersAndWriters(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const writers = 2
 	test := func(t *testing.T, lockers []*redislock.Locker, duration time.Duration) {
@@ -237,6 +238,7 @@ func TestQuorumOrderOfReadersIgnoresClocks(t *testing.T) {
 
 // One process has many readers, and another writes without a break.
 func TestQuorumReadersOfOneProcessEnterTogether(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	readers := redisserver.Rounds(40, 100)
 	for _, section := range []time.Duration{0, 20 * time.Millisecond} {

@@ -17,6 +17,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/retry"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -154,6 +155,7 @@ func TestQuorumTakesTurnsWhileSlow(t *testing.T) {
 
 // The node freezes at each point of a handoff in turn.
 func TestQuorumFrozenNodeStallsHotNameOnce(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	const hold = 20 * time.Millisecond
 	for at := 200 * time.Millisecond; at < 230*time.Millisecond; at += 5 * time.Millisecond {
 		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {

@@ -22,6 +22,7 @@ import (
 	"github.com/redislock/redislock/internal/memnet"
 	"github.com/redislock/redislock/internal/retry"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
@@ -128,6 +129,7 @@ func canceledAfter(t *testing.T, d time.Duration) context.Context {
 }
 
 func TestQuorumProcessesTakeTurns(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const processes = 8
 	inDegradedQuorum(t, processes, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
@@ -383,6 +385,7 @@ func TestQuorumPausesForPollingClients(t *testing.T) {
 }
 
 func TestQuorumShutdownLeavesNoLock(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inDegradedQuorum(t, 2, func(t *testing.T, q *fakeQuorum, lockers []*redislock.Locker) {
 		for i := range 12 {
@@ -394,6 +397,7 @@ func TestQuorumShutdownLeavesNoLock(t *testing.T) {
 }
 
 func TestQuorumKeepsServingUnderOverload(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const duration, warmUp, interval = 2500 * time.Millisecond, 700 * time.Millisecond, 3 * time.Millisecond
 	sections := func(t *testing.T, processes int, timeout time.Duration) float64 {

@@ -19,10 +19,12 @@ import (
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/retry"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 	"github.com/redislock/redislock/internal/test/sibling"
 )
 
 func TestOverloadedSemaphoreLeavesTimeForLongSections(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const (
 		limit, maxSections = 4, 400
@@ -204,6 +206,7 @@ func TestDeadHolderReturnsItsPermit(t *testing.T) {
 
 // Calls arrive at four times the capacity of a semaphore of four.
 func TestSemaphoreKeepsServingUnderOverload(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const limit, section, period = 4, 20 * time.Millisecond, 3 * time.Second
 	run := func(t *testing.T, processes int, timeout time.Duration) (sections int32) {

@@ -67,6 +67,7 @@ func TestSimultaneousTriesForASet(t *testing.T) {
 
 // Four percent of the names are busy.
 func TestSetCostIsLinear(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	const step = 20 * time.Millisecond
 	// A schedule returns the index and the lease of the ith of k busy names.
@@ -113,6 +114,7 @@ func TestSetCostIsLinear(t *testing.T) {
 }
 
 func TestLargeSetDoesNotDelayOtherLocks(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		r.WarmUpWithLatency()
 		lk := r.locker()

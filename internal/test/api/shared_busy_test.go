@@ -11,6 +11,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/internal/test/redisserver"
 )
 
 // A busy process starts a call in each busyGap, so its queue is never empty.
@@ -81,6 +82,7 @@ func TestBusyProcessGetsFreePermitInOneRequest(t *testing.T) {
 }
 
 func TestWriterInterruptsBusyProcessOnlyBriefly(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	for name, mode := range roomyModes {
 		for _, where := range []string{"local", "remote"} {

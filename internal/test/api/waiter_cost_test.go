@@ -167,6 +167,7 @@ func (c *crowd) release(lock *redislock.Lock) {
 }
 
 func TestCostOfWaitingWriters(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inCrowds(t, func(c *crowd) {
 		const hold = 200 * time.Millisecond // left at the release
 		holder := c.acquire(time.Minute, redislock.WithMinHold(firstLull+hold))
@@ -231,6 +232,7 @@ func TestCostOfUnusedGrant(t *testing.T) {
 }
 
 func TestCostOfWaitingReaders(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	inCrowds(t, func(c *crowd) {
 		reader := c.acquire(time.Minute, asReader)
 		c.join(c.Context())

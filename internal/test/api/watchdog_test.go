@@ -727,6 +727,7 @@ func TestRenewalsAreBatched(t *testing.T) {
 
 // Locks that were acquired together must not all be renewed together.
 func TestRenewalsAreSpread(t *testing.T) {
+	redisserver.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		const n, ttl = 8000, 30 * time.Second // spread over two seconds
