@@ -272,6 +272,8 @@ func TestLossNamesTheFailureBeforeTheLastTimeout(t *testing.T) {
 			}
 			<-lock.Done()
 			require.ErrorContains(t, lock.Err(), "LOADING")
+			// A quorum's timeout would mention LOADING too, as each node's last error.
+			require.NotContains(t, lock.Err().Error(), "Redis within")
 			for _, r := range nodes {
 				r.SetRTT(0)
 				r.FailWith(nil)

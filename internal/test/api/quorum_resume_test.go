@@ -44,3 +44,21 @@ func TestQuorumResumeKeepsMetadata(t *testing.T) {
 		require.Equal(t, []string{token + " first", token + " first", token + " first"}, q.values("a"))
 	})
 }
+
+// No runoff can win the node that has a leftover key. So the last one must wait
+// for the third node, although that failed its previous request.
+func TestQuorumResumeAwaitsSuspectNodeAfterLastRunoff(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		token := q.acquire("a", time.Minute).Detach()
+		q.nodes[1].TakeOver("lock:a")
+		suspect := q.nodes[2].Net
+		suspect.Stall()
+		q.acquire("b", time.Minute)
+		time.Sleep(nodeTimeout + time.Millisecond)
+
+		time.AfterFunc(nodeTimeout*9/10, suspect.Unstall)
+		lock, err := q.Resume(t.Context(), "a", token, time.Minute, redislock.WithNewToken())
+		require.NoError(t, err)
+		q.requireOn("a", lock.Token(), 0, 2)
+	})
+}
