@@ -11,6 +11,17 @@ step_format() {
 step_tidy() {
 	bash .ci/modules check
 	in_modules "$(modules)" check_module
+	check_aligned
+}
+
+# check_aligned fails if the library and the examples require different versions
+# of a module. The README's two commands would then share fewer compiled packages.
+check_aligned() {
+	local drift
+	drift=$({ go mod edit -json && go -C examples mod edit -json; } |
+		jq -rs '[.[].Require[]] | group_by(.Path)[] | select(first.Version != last.Version) |
+			"\(first.Path) \(first.Version) and \(last.Version)"')
+	[ -z "$drift" ] || fail "require the same version in go.mod and examples/go.mod, and run make tidy: $drift"
 }
 
 check_module() {

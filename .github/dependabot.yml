@@ -5,6 +5,8 @@ updates:
   - package-ecosystem: gomod
     directories:
       - /
+      # The examples must require the same versions as the library.
+      - /examples
       - /prometheus
       - /otel
     schedule:
@@ -24,7 +26,6 @@ updates:
     directories: # .ci/run checks that every module is listed
       - /bench
       - /cmd/redislock
-      - /examples
       - /examples/migration
       - /internal/test/alerts
       - /internal/test/linearizability
