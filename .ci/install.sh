@@ -47,6 +47,7 @@ server_dir() {
 step_download() {
 	go version
 	in_modules "$(modules)" retry go list -deps -test -f '{{""}}' ./...
+	in_released_modules download_release
 	for_each "$SERVERS $KVROCKS" server_dir
 	for_each "$STATICCHECK $APIDIFF" tool
 }

@@ -44,12 +44,22 @@ check_pin() {
 		fail "$module pins $revision, which is not in the history of HEAD: fetch all commits and tags, or run make pin on main and commit"
 }
 
-# step_apidiff keeps the release at a fixed path, where the build cache knows it.
-step_apidiff() {
+# in_released_modules COMMAND... runs the command in each module that was
+# importable in the last release. It extracts that release to $release, a fixed
+# path, so that the build cache knows it.
+in_released_modules() {
 	local release=$cache/release-$LAST_RELEASE
 	mkdir -p "$release"
 	git archive "$LAST_RELEASE" | tar -x -C "$release"
-	in_modules "$(cd "$release" && published_modules | grep -v '^./cmd/')" check_api
+	in_modules "$(cd "$release" && published_modules | grep -v '^./cmd/')" "$@"
+}
+
+download_release() {
+	retry go -C "$release/$module" mod download
+}
+
+step_apidiff() {
+	in_released_modules check_api
 }
 
 check_api() {
