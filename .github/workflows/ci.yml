@@ -26,6 +26,18 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - id: go
+        run: |
+          for name in GOVERSION GOCACHE GOMODCACHE; do
+            echo "$name=$(go env "$name")"
+          done >>"$GITHUB_OUTPUT"
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ${{ steps.go.outputs.GOCACHE }}
+            ${{ steps.go.outputs.GOMODCACHE }}
+            ~/.cache/redislock-ci/tools
+          key: ${{ steps.go.outputs.GOVERSION }}-${{ hashFiles('**/go.sum', '.ci/versions') }}
       - run: bash .ci/run ${{ github.event_name != 'pull_request' && 'all' || '' }}
         env:
           NEWEST_GO_REDIS: ${{ github.event_name == 'schedule' && 'latest' || '' }}
