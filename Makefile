@@ -1,6 +1,6 @@
 # Everyday commands. `make ci` must pass before a change is merged.
 
-.PHONY: help fmt lint test race cover mutation bench script tidy pin ci
+.PHONY: help fmt lint short test race cover mutation bench script tidy pin ci
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z]+:.*## / { printf "%-10s%s\n", $$1, $$2 }' Makefile
@@ -11,6 +11,9 @@ fmt: ## format all Go files
 lint: ## run gofmt, shellcheck, go vet, staticcheck, errorlint and luacheck
 	bash .ci/run format build lint errorlint
 	REDISLOCK_REQUIRE_REDIS=1 go test -count=1 -run '^TestScriptsPassLuacheck$$' .
+
+short: ## run the quick tests, which need only Go
+	go test -short ./...
 
 test: ## test the library; server tests are skipped without redis-server
 	go test -count=1 ./...

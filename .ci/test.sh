@@ -40,22 +40,36 @@ integration_on() {
 	REDISLOCK_REDIS_SERVER=$(server_dir "$1")/redis-server go test ./internal/test/integration
 }
 
-# step_test hides redis-server, because the README's command must not need it.
-# It adds the long tests, which would be too slow for step_race.
+# step_test requires a redis-server that does not exist, so that a test fails if
+# it wants one despite -short.
 step_test() {
-	export REDISLOCK_REDIS_SERVER=$tmp/missing REDISLOCK_REQUIRE_REDIS= REDISLOCK_LONG_TESTS=1
-	go test . ./internal/test/api
+	export REDISLOCK_REDIS_SERVER=$tmp/missing
+	go test -short ./...
 }
 
-# step_race yields the processor to the other steps. Its tests use virtual time,
-# so only the overall timeout limits a slow run. That timeout is long because the
-# extra steps leave little processor time. Under -race the tests use one thread
-# (see internal/test/onethread), so two processes take half of them each.
+# The API suite runs in the background. It uses virtual time, so only this timeout
+# limits a slow run. The extra steps can leave it little processor time.
+readonly API_TIMEOUT=45m
+
+step_api() {
+	REDISLOCK_LONG_TESTS=1 go test -timeout="$API_TIMEOUT" ./internal/test/api
+}
+
 step_race() {
+	api_with_race -test.short
+}
+
+step_fullrace() {
+	api_with_race
+}
+
+# api_with_race [FLAG...] splits the suite between two processes, because each has
+# only one thread under -race (see internal/test/onethread).
+api_with_race() {
 	use_race_detector
-	nice go test -c -o "$tmp/api.test" ./internal/test/api
+	go test -c -o "$tmp/api.test" ./internal/test/api
 	cd internal/test/api || return
-	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 nice "$tmp/api.test" -test.timeout=45m
+	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 "$tmp/api.test" -test.timeout="$API_TIMEOUT" "$@"
 }
 
 step_unit() {
