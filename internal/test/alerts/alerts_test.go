@@ -73,6 +73,7 @@ type scenario struct {
 	interval time.Duration          // of scrapes and evaluations; a minute by default
 	quorum   bool                   // there are two more servers, which stay well
 	oneHost  bool                   // only the first host uses the server that fails
+	options  []redislock.Option     // of each Locker
 	setup    func(*fakeredis.Redis) // runs before the hosts start
 	fault    func(*fakeredis.Redis) // strikes at faultTime
 	fires    string                 // the only alert that does, if any
@@ -157,7 +158,7 @@ func (s scenario) run(t *testing.T) (series []map[string]string) {
 			if s.oneHost && i == 1 {
 				servers = []*fakeredis.Redis{fakeredis.New(t)}
 			}
-			lk := newLocker(t, servers, scraper.addHost(i))
+			lk := newLocker(t, servers, append(scraper.addHost(i), s.options...))
 			hosts.Go(func() {
 				if err := s.workload(ctx, lk); ctx.Err() == nil {
 					t.Errorf("host %d stopped: %v", i, err)

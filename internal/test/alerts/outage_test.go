@@ -32,6 +32,16 @@ func tries(period, lease time.Duration) workload {
 	}
 }
 
+// waits runs an empty section after each pause, and carries on after an error.
+func waits(pause time.Duration) workload {
+	return func(ctx context.Context, lk *redislock.Locker) error {
+		for work(ctx, pause) == nil {
+			_ = lk.WithLock(ctx, "a", ttl, func(context.Context, *redislock.Lock) error { return nil })
+		}
+		return ctx.Err()
+	}
+}
+
 // holds keeps the lock for good, and starts again if it is lost.
 func holds(lease time.Duration) workload {
 	return func(ctx context.Context, lk *redislock.Locker) error {
@@ -93,6 +103,7 @@ func TestLastingOutageFiresAndClears(t *testing.T) {
 		time.AfterFunc(outageStart, r.Net.Stall)
 		time.AfterFunc(outageStart+outage, r.Net.Unstall)
 	}
+	patient := []redislock.Option{redislock.WithOutageWait(15 * time.Second)}
 	for _, c := range []struct {
 		scenario
 		after time.Duration // of the outage, at which the alert must be firing
@@ -100,6 +111,7 @@ func TestLastingOutageFiresAndClears(t *testing.T) {
 		{scenario{name: "many calls", workload: tries(10*time.Second, time.Second), fires: "RedislockUnavailable"}, 4 * time.Minute},
 		{scenario{name: "few calls", workload: tries(2*time.Minute, time.Second), fires: "RedislockUnavailable"}, 6 * time.Minute},
 		{scenario{name: "rare calls", workload: tries(6*time.Minute, time.Second), fires: "RedislockUnavailable"}, 3 * time.Minute},
+		{scenario{name: "patient calls", workload: waits(10 * time.Second), options: patient, fires: "RedislockUnavailable"}, 5 * time.Minute},
 		{scenario{name: "short lease", workload: holds(ttl), fires: "RedislockLost"}, time.Minute},
 		{scenario{name: "long lease", workload: holds(18 * time.Minute), fires: "RedislockRenewalsFail", setup: freeze}, 4 * time.Minute},
 		{scenario{name: "quorum", workload: holds(ttl), quorum: true, fires: "RedislockServerFails"}, 2 * time.Minute},
