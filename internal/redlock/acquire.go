@@ -22,7 +22,7 @@ func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protoc
 	defer op.end()
 	if a.NoWait {
 		r, err = op.try()
-	} else {
+	} else if err = op.awaitMajority(a); err == nil {
 		r, err = op.takeTurn(a.Registration)
 	}
 	if r.Acquired && lease.From(r.Sent, c.TTL).Remaining(time.Now()) <= 0 {

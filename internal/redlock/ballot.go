@@ -84,7 +84,7 @@ func (op *operation) handBack(b *ballot) *round {
 	// Suppose that only this waiter is cut off from the majority. Back at the front,
 	// it would keep these nodes from the waiters that need them. A later attempt
 	// restores its place.
-	if !b.mayBeHeard() {
+	if args.Ticket != "" && !b.mayBeHeard() {
 		args.Ticket = ""
 	}
 	nodes := slices.DeleteFunc(slices.Clone(op.quorum.nodes), func(n *node) bool { return b.fences[n] == 0 })

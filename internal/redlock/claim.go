@@ -17,7 +17,7 @@ type claim struct {
 	protocol.Spec
 
 	// Only the acquiring goroutine uses these.
-	tries         int // attempts of a TryAcquire
+	tries         int // attempts so far
 	queueFailures int // consecutive attempts that left no ticket queued
 	recounts      int // elections that were repeated without a slow node's vote
 	ties          int // consecutive attempts that were neither won nor lost

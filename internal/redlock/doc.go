@@ -55,7 +55,8 @@
 // turn. A waiter that misses it regains its place with its next attempt.
 //
 // A handback queues the waiter again, unless it cannot reach a majority. Such a
-// waiter can never win, so it must not stay ahead of those that can.
+// waiter can never win, so it must not stay ahead of those that can. It asks for no
+// more votes until a majority answers again.
 //
 // Two things happen without a message, and only an attempt reveals them. The
 // woken waiter may be frozen, so a release also asks the next few to check. The

@@ -62,6 +62,17 @@ func (q *Quorum) majority() int { return len(q.nodes)/2 + 1 }
 // minority returns how many nodes a majority can do without.
 func (q *Quorum) minority() int { return len(q.nodes) - q.majority() }
 
+// cutOff reports whether the suspect nodes leave no majority.
+func (q *Quorum) cutOff() bool {
+	suspects := 0
+	for _, n := range q.nodes {
+		if n.health.suspect() {
+			suspects++
+		}
+	}
+	return suspects > q.minority()
+}
+
 // Coalesce lets the next n requests share a round trip to each node.
 func (q *Quorum) Coalesce(n int) {
 	for _, node := range q.nodes {

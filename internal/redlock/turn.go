@@ -5,8 +5,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/redislock/redislock/internal/backend"
 	"github.com/redislock/redislock/internal/failure"
 	"github.com/redislock/redislock/internal/protocol"
+	"github.com/redislock/redislock/internal/retry"
 )
 
 const (
@@ -57,6 +59,26 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 		op.queueFailures++
 	}
 	return r, err
+}
+
+// awaitMajority keeps a waiter that has lost the majority from asking for more
+// votes. It reads the lock instead, and fails unless a majority answers.
+//
+// Each attempt keeps its votes until the other nodes have failed, which can take
+// seconds. Two such waiters would never leave their nodes free at the same time.
+// A new call still makes its first few attempts, to see whether the lock is held.
+func (op *operation) awaitMajority(a backend.AcquireAttempt) error {
+	op.tries++
+	if isNew := !a.Waiting && op.tries <= retry.MaxAttempts; isNew || !op.quorum.cutOff() {
+		return nil
+	}
+	read := protocol.Inspection{Keys: &op.Keys, Token: op.Token.Text}.Request(&op.quorum.cfg, op.nodeTimeout)
+	read.Repeatable = true // like a vote, so that dead connections are passed only once
+	r := op.send(op.quorum.nodes, func(*node, string) (bool, error) { return true, nil }, same(read))
+	if r.waitUntil(op.wait, r.winnerKnown); !r.won() {
+		return undecided(op.ctx, r)
+	}
+	return nil
 }
 
 // collectVotes holds a waiter's election and any recounts, and returns the last.

@@ -141,6 +141,7 @@ var faults = []fault{
 	}},
 	{"a waiter that reaches a minority stays first", "links", []patch{
 		{"internal/redlock/ballot.go", "!b.mayBeHeard()", "false"},
+		{"internal/redlock/turn.go", "!op.quorum.cutOff()", "true"},
 	}},
 	{"a release on a quorum wakes no waiter", "hot,quorum,exclusive", []patch{
 		{"lua/lib/turns.lua", "push(first)", ""},
