@@ -38,6 +38,9 @@ func TestMain(m *testing.M) {
 
 func testRunner(t *testing.T) *runner {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped with -short")
+	}
 	r, err := newRunner(t.Context())
 	if errors.Is(err, exec.ErrNotFound) && os.Getenv("CI") == "" {
 		t.Skip(err)

@@ -50,6 +50,9 @@ func TestMain(m *testing.M) {
 // unless settings override it.
 func openPostgres(t *testing.T, settings ...string) *sql.DB {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped with -short")
+	}
 	server, err := findPostgres()
 	if err != nil && os.Getenv(envRequire) != "1" {
 		t.Skipf("no PostgreSQL, test skipped: %v; install it (apt-get install postgresql)", err)
