@@ -178,7 +178,9 @@ func TestBatchKeepsRepliesReceivedBeforeDisconnect(t *testing.T) {
 			_, err := lk.TryAcquire(t.Context(), fmt.Sprint(i), time.Minute)
 			assert.NoError(t, err)
 		})
-		const again = n - (fatal - 1) + transport.Trips // the cut also hits the other connections
-		require.LessOrEqual(t, h.ByDigest, transport.Trips+n+again, "only unanswered requests should be resent")
+		require.Contains(t, h.Sizes(), n)
+		// The client may send more: a batch of retries can meet another connection that was cut.
+		const again = n - (fatal - 1)
+		require.Equal(t, transport.Trips+n+again, r.Requests(opAcquire), "only unanswered requests should be resent")
 	})
 }
