@@ -134,7 +134,8 @@ type setEntry struct {
 	attempts  attemptLog // of failed tries, for the observer
 	lock      *Lock      // nil unless held
 	grantedAt time.Time
-	err       error // why the last try failed
+	err       error     // why the last try failed
+	failedAt  time.Time // and when; the rest of its batch can take much longer
 }
 
 // prepare validates all arguments, so that a bad one causes no traffic.
@@ -281,7 +282,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		case overtime && ctx.Err() != nil && s.refusal != nil:
 			err = s.refusal // report contention, not an outage
 		case err != nil, s.outlasts(e.err):
-		case time.Since(s.start) < s.opts.outageWait && failure.IsTransient(e.err):
+		case e.failedAt.Sub(s.start) < s.opts.outageWait && failure.IsTransient(e.err):
 			inOutage = true // the wait for the name gets the rest of that time
 		default:
 			err = e.err
@@ -308,7 +309,10 @@ func (e *setEntry) try(ctx context.Context) {
 	if e.err == nil || !failure.IsContextError(err) {
 		e.lock, e.err = lock, err
 	}
-	if lock == nil && e.observed != nil {
+	if lock != nil {
+		return
+	}
+	if e.failedAt = time.Now(); e.observed != nil {
 		e.attempts.add(e.observed.attempts.count, e.observed.attempts.times...)
 	}
 }

@@ -347,3 +347,22 @@ func TestOutageWaitDoesNotHideOutageFromLoops(t *testing.T) {
 		})
 	}
 }
+
+// One name fails at once. The other is granted, but only after the limit.
+func TestOutageWaitOfSetCountsUntilItsFailure(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		began := time.Now()
+		r.FailWith(func(string) string {
+			switch {
+			case time.Since(began) > 0:
+				return ""
+			case r.Requests(opAcquire) == 2:
+				return loadingReply // a try repeats this one
+			}
+			return readOnlyReply
+		})
+		time.AfterFunc(time.Millisecond, func() { r.SetRTT(time.Second) })
+		lk := r.locker(redislock.WithOutageWait(time.Second / 2))
+		require.NoError(t, coveredCalls["set"].run(t.Context(), lk, "a", doNothing))
+	})
+}
