@@ -17,7 +17,7 @@
 # 10 s, but the sentinels may fail over by themselves meanwhile and lose some.
 # Writes can also be lost if the first sentinel freezes during the pause, since
 # it goes on with the failover when it recovers.
-set -u
+set +e -u # it reports each failure itself
 [ $# -ge 2 ] || { echo "usage: $0 NAME redis://SENTINEL:PORT..." >&2; exit 2; }
 name=$1
 shift

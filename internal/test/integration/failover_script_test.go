@@ -86,7 +86,7 @@ func runFailoverScript(t *testing.T, shell string, args []string, fault scriptFa
 	const start = `printf %s "$SPY" >redis-cli && chmod +x redis-cli && SPY_GROUP=$$ exec "$@"`
 	ctx, cancel := context.WithTimeout(t.Context(), 2*soon)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", start, "sh", shell, "failover.sh"}, args...)...)
+	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", start, "sh", shell, "-eu", "failover.sh"}, args...)...)
 	cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.Env = append(os.Environ(), "PATH="+dir+":"+redisserver.PathWithCLI(t),
