@@ -85,8 +85,16 @@ func (d *Sentinel) Sentinels() []*Server { return slices.Clone(d.sentinels) }
 // Client returns a failover client with opts applied to the go-redis defaults.
 // It is closed when t ends.
 func (d *Sentinel) Client(t testing.TB, opts ...func(*redis.FailoverOptions)) *redis.Client {
-	client := redis.NewFailoverClient(d.options(opts))
-	t.Cleanup(func() { _ = client.Close() })
+	// A dial that races with Close would make go-redis subscribe to a sentinel
+	// again, and nothing would end that goroutine.
+	open, cut := context.WithCancel(context.Background())
+	o := d.options(opts)
+	o.OnConnect = func(context.Context, *redis.Conn) error { return open.Err() }
+	client := redis.NewFailoverClient(o)
+	t.Cleanup(func() {
+		cut()
+		_ = client.Close()
+	})
 	if AllTLS() {
 		_ = FillPool(t.Context(), client)
 	}
