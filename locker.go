@@ -142,8 +142,9 @@ func New(client Client, opts ...Option) *Locker {
 //
 // NewQuorum waits up to a second for the servers' run IDs (INFO server). It
 // uses them to detect two addresses of one server. A silent server is asked
-// again before its first vote. So is one that rejects the password, has an
-// invalid certificate or forbids INFO, and the Locker logs a warning about it.
+// again before its first vote. A server that rejects the password, has an invalid
+// certificate or forbids INFO gets no vote until that is fixed. The Locker logs
+// a warning about it.
 //
 // NewQuorum returns an error if such refusals leave no majority; if a server is
 // listed twice; if clients is empty or contains nil, a [redis.Ring] or a

@@ -179,9 +179,10 @@ func WithPollInterval(d time.Duration) Option {
 // and READONLY. Final errors, rejected credentials and [ErrNotReplicated] still
 // end a call at once. A wrong address looks like an outage.
 //
-// In a longer outage, a call returns the outage's error after d, once the
-// attempts under way have ended. On a silent server each can take 5 s. Choose d
-// to cover both the outage and the time that the client needs to reconnect.
+// Choose d to cover both the outage and the time that the client needs to
+// reconnect. In a longer outage, a call returns the outage's error soon after d,
+// or up to about 15 s later if the server is silent. d does not limit a call that
+// has seen the lock held, or that queues behind such a call or a local holder.
 func WithOutageWait(d time.Duration) Option {
 	mustBePositive("WithOutageWait", d)
 	return func(o *options) {
