@@ -68,6 +68,12 @@ func interhash(p unsafe.Pointer, h uintptr) uintptr {
 	}
 `},
 	{"runtime/select.go", "j := cheaprandn(uint32(norder + 1))", "j := cheaprandn(uint32(norder + 1))\n\t\tif gp.bubble != nil {\n\t\t\tj = uint32(bubbleRand() % uint64(norder+1))\n\t\t}"},
+	// A select starts its timers in the order of their channels' addresses, and each
+	// timer draws a number to break ties. So sort channels by age instead.
+	{"runtime/chan.go", "type hchan struct {\n", "var chansMade uintptr\n\ntype hchan struct {\n"},
+	{"runtime/chan.go", "\tlock mutex\n", "\tlock mutex\n\tserial uintptr\n"},
+	{"runtime/chan.go", "\tc.dataqsiz = uint(size)\n", "\tc.dataqsiz = uint(size)\n\tc.serial = atomic.Xadduintptr(&chansMade, 1)\n"},
+	{"runtime/select.go", "return uintptr(unsafe.Pointer(c))", "return c.serial"},
 	{"runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(bubbleRand())"},
 	{"runtime/synctest.go", "\tbubble.now = synctestBaseTime\n", "\tbubble.now = synctestBaseTime\n\tbubbleState, bubbleWall = 0, 0\n"},
 	{"runtime/proc.go", "if pp.schedtick%61 == 0 && !sched.runq.empty() {", "if false {"},
