@@ -36,7 +36,7 @@ func bubbleRand() uint64 {
 
 // rand32 is uint32(rand())`},
 	// A thread can start at any moment, so it must not advance the sequence.
-	{"runtime/rand.go", "mp.cheaprand = rand()", "mp.cheaprand = 1"},
+	{"runtime/rand.go", "\tmp.chacha8.Init64(seed)\n", "\tmp.chacha8.Init64(seed)\n\tmp.cheaprand = 1\n\treturn\n"},
 	// Addresses vary with the number of threads at startup. They would decide the
 	// order of a map whose keys are interfaces, such as a context's children. So
 	// hash the order in which such pointers were first seen, while there is room.
