@@ -267,7 +267,7 @@ type Finding struct {
 	//	permission   a command that only some features need is refused
 	//	replica      the server accepts writes but is not the only primary
 	//	partition    a primary that is cut off and replaced would keep its holders
-	//	persistence  a quorum's server or a strict primary can lose writes in a crash
+	//	persistence  the server can lose writes in a crash or a restart
 	//	latency      a round trip takes over half of an explicit node timeout
 	//	unavailable  a server of a quorum cannot grant locks
 	//	timeout      the timeouts of a Sentinel client can make it miss a failover
@@ -289,10 +289,11 @@ type Finding struct {
 // form of multi-primary replication, or a proxy that moves keys.
 //
 // On a quorum or with strict replicas, Check asks CONFIG GET how often an
-// append-only file is synced. A refusal is no finding, so run Check once as a
-// user that may read the settings.
+// append-only file is synced. On any server that replays such a file as the
+// default user, it asks ACL DRYRUN whether that user may write locks. A refusal
+// is no finding, so run Check once as an administrator.
 //
-// Check takes about 20 round trips, and returns within 50 ms of the end of ctx.
+// Check takes about 20 to 30 round trips, and returns within 50 ms of the end of ctx.
 // It emits no events and deletes its keys. If it is interrupted, they soon
 // expire.
 func (lk *Locker) Check(ctx context.Context) ([]Finding, error) {

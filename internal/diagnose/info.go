@@ -83,6 +83,7 @@ func (c *check) checkSettings(ctx context.Context) error {
 	}
 	c.checkPartition()
 	c.checkPersistence(ctx)
+	c.checkReplay(ctx)
 	return nil
 }
 

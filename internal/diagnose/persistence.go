@@ -1,6 +1,9 @@
 package diagnose
 
-import "context"
+import (
+	"context"
+	"regexp"
+)
 
 // rewriteDone is how INFO shows that a new append-only file is complete. The
 // first field is also 0 while the rewrite waits for a snapshot, or has failed.
@@ -45,6 +48,39 @@ func (c *check) checkSync(ctx context.Context) {
 		if value := settingIn(reply, s.name); value != "" && value != s.want {
 			c.report(codePersistence, "%s %s can lose writes in a power cut, so a lock can have two holders; "+
 				"run CONFIG SET %[1]s %[3]s, and put that setting into redis.conf", s.name, value, s.want)
+		}
+	}
+}
+
+// replaysAsDefaultUser matches the redis_version of servers that apply the ACL of
+// the default user to the scripts' writes in an append-only file. That includes
+// every Valkey, which reports 7.2. See https://github.com/redis/redis/issues/14541.
+var replaysAsDefaultUser = regexp.MustCompile(`^(7|8\.[0-5])\.`)
+
+// checkReplay reports a server that would skip writes when it loads its
+// append-only file. That takes no crash, so it concerns every deployment. As in
+// checkSync, an error is no finding.
+func (c *check) checkReplay(ctx context.Context) {
+	if c.info["aof_enabled"] != "1" || !replaysAsDefaultUser.MatchString(c.info["redis_version"]) {
+		return
+	}
+	// An ACL needs one pattern for the lock's key, and one for all the others.
+	lock, other := c.keys.Lock, c.keys.TickRecord()
+	for _, write := range [][]any{
+		{"set", lock, 0}, {"del", lock},
+		{"pexpireat", lock, 0}, // how the file records PEXPIRE
+		{"zadd", other, 0, 0}, {"zrem", other, 0}, {"zpopmin", other},
+		{"hset", other, 0, 0}, {"hdel", other, 0},
+	} {
+		reply, err := c.do(ctx, c.direct, append([]any{"acl", "dryrun", "default"}, write...)...)
+		if err != nil {
+			return
+		}
+		if reply != "OK" {
+			c.report(codePersistence, "the server replays its append-only file as the default user, who lacks +%s for the keys of locks, "+
+				"so a lock can have two holders after a restart; once nothing logs in as that user, "+
+				"run ACL SETUSER default off ~* &* +@all, and put those rules into redis.conf or the aclfile", write[0])
+			return
 		}
 	}
 }

@@ -15,3 +15,12 @@ func TestOtherRepliesHoldNoSetting(t *testing.T) {
 		assert.Empty(t, settingIn(reply, "appendfsync"), "%v", reply)
 	}
 }
+
+func TestVersionsThatReplayAsDefaultUser(t *testing.T) {
+	for _, version := range []string{"7.0.15", "7.2.4", "7.4.7", "8.0.0", "8.4.1"} {
+		assert.Regexp(t, replaysAsDefaultUser, version)
+	}
+	for _, version := range []string{"", "6.2.7", "8.6.0", "8.10.0", "9.0.0", "17.0.0"} {
+		assert.NotRegexp(t, replaysAsDefaultUser, version)
+	}
+}

@@ -48,7 +48,7 @@ func TestServerCheckCoversEveryPrimary(t *testing.T) {
 		for _, server := range s.primaries {
 			var expected []string
 			if s.quorum {
-				expected = append(expected, configGet(server))
+				expected = append(expected, configGet(server), aclDryRun)
 			}
 			assert.Empty(t, aclDenials(t, server.Client(t), expected...))
 			server.Do(t, "CONFIG", "SET", "maxmemory-policy", "volatile-lru")

@@ -159,8 +159,8 @@ func TestServerCheckDoesNotNeedConfig(t *testing.T) {
 	t.Run("denied by the documented ACL", func(t *testing.T) {
 		r := newRig(t, appendOnly)
 		requireNoFindings(t, quorumOfOne(t, r.userClient(t, documentedACL(t)...)))
-		assert.Len(t, aclDenials(t, r.direct), 1)
-		assert.Empty(t, aclDenials(t, r.direct, configGet(r.server)))
+		assert.Len(t, aclDenials(t, r.direct, aclDryRun), 1)
+		assert.Empty(t, aclDenials(t, r.direct, configGet(r.server), aclDryRun))
 		asksAgain := func(args []string) bool { return isConfig(args) && !slices.Contains(args, "appendfsync") }
 		assert.Zero(t, r.relay.Requests(asksAgain), "asked again after a refusal")
 	})

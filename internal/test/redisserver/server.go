@@ -2,6 +2,7 @@ package redisserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -64,6 +65,15 @@ func WithPersistence() Option {
 	}
 }
 
+// WithDefaultUser gives the default user these rules in redis.conf. Do and Client
+// log in as an administrator instead, but replicas do not.
+func WithDefaultUser(rules string) Option {
+	return func(s *Server) {
+		s.username, s.password = "admin", "secret"
+		s.file += "user admin on >secret ~* &* +@all\nuser default " + rules + "\n"
+	}
+}
+
 // A Server is a redis-server process on a loopback port, without persistence by
 // default. Its methods are safe for concurrent use. If Restart fails, it fails
 // the test that started the server.
@@ -74,6 +84,7 @@ type Server struct {
 	host     *Host // nil without OnNetwork
 	dir      string
 	port     int
+	username string // empty for the default user
 	password string
 	tls      bool
 	config   []string // arguments from options
@@ -214,7 +225,7 @@ func (s *Server) RestartWith(opts ...Option) {
 func (s *Server) Client(t testing.TB, opts ...func(*redis.Options)) *redis.Client {
 	t.Helper()
 	return newClient(t, s.Addr(), append([]func(*redis.Options){
-		func(o *redis.Options) { o.Password, o.TLSConfig = s.password, configIf(s.tls) },
+		func(o *redis.Options) { o.Username, o.Password, o.TLSConfig = s.username, s.password, configIf(s.tls) },
 	}, opts...)...)
 }
 
@@ -240,7 +251,7 @@ func newClient(t testing.TB, addr string, opts ...func(*redis.Options)) *redis.C
 	return c
 }
 
-// Do runs one command as the default user and returns the RESP2 reply: a
+// Do runs one command as an administrator and returns the RESP2 reply: a
 // string, int64, []any or nil. An error reply fails t. The timeout is 30 s, to
 // allow for DEBUG SLEEP. Do uses a temporary connection, so it leaves nothing
 // in CLIENT LIST.
@@ -257,7 +268,7 @@ func (s *Server) Do(t testing.TB, args ...any) any {
 func (s *Server) try(timeout time.Duration, args ...any) (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	o := &redis.Options{Addr: s.Addr(), Password: s.password, Protocol: 2, ReadTimeout: timeout, TLSConfig: configIf(s.tls)}
+	o := &redis.Options{Addr: s.Addr(), Username: s.username, Password: s.password, Protocol: 2, ReadTimeout: timeout, TLSConfig: configIf(s.tls)}
 	NoRetry(o)
 	c := redis.NewClient(o)
 	defer c.Close()
@@ -358,7 +369,7 @@ func (s *Server) isReady(pid int) bool {
 	_ = conn.SetDeadline(time.Now().Add(queryTimeout))
 	r := newRESPReader(conn)
 	if s.password != "" {
-		_, _ = roundTrip(conn, r, "AUTH", s.password)
+		_, _ = roundTrip(conn, r, "AUTH", cmp.Or(s.username, "default"), s.password)
 	}
 	pong, err := roundTrip(conn, r, "PING") // fails while the server is loading
 	if err != nil || pong != "+PONG\r\n" {
