@@ -14,6 +14,10 @@
 -- The mode is 'set', 'adopt' for a token that was acquired elsewhere, or 'grow'
 -- for a renewal, which must not shorten the lease when it arrives late.
 local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+-- Optional: the holder's fence on a quorum, or 0 if unknown. This node may have voted
+-- in an earlier attempt, whose handback is still on its way. Raising the record to
+-- the fence makes that handback harmless; see quorum/handback.lua.
+local own_fence = ARGV[5]
 
 -- include: codes
 
@@ -31,17 +35,22 @@ if held and mode == 'grow' then
   if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then
     redis.call('PEXPIRE', KEYS.fence, retention)
   end
-  return string.sub(token, 1, 8) .. ' ' .. DONE
+  if not own_fence then return string.sub(token, 1, 8) .. ' ' .. DONE end
 end
 
--- 2. The token holds the lock alone, and sets its lease.
+-- 2. The token holds the lock alone, and sets its lease. A quorum's renewal ends here too.
 
 -- include: answer
--- include: fence
+-- include: raise_fence
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
 local function extended(code, recorded, metadata)
   if not KEYS.fence then return DONE end
+  if own_fence and tonumber(recorded or 0) < tonumber(own_fence) then
+    raise_fence(own_fence, retention)
+    if recorded and code == DONE_SHARED then redis.call('HSET', KEYS.holders, token, own_fence .. metadata) end
+    recorded = own_fence
+  end
   if mode == 'grow' then
     keep_fence(retention)
     return DONE
@@ -53,7 +62,7 @@ end
 if failed(current) then return command_error('GET', current) end
 if held then
   local recorded = last_fence()
-  redis.call('PEXPIRE', KEYS.lock, ttl)
+  if mode ~= 'grow' then redis.call('PEXPIRE', KEYS.lock, ttl) end
   return answer(token, extended(DONE, recorded, string.sub(current, #token + 1)))
 end
 

@@ -13,8 +13,8 @@
 -- include: distinct_fence
 
 do
-  local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[5]
-  local floor, rank, nodes = ARGV[6], ARGV[7], ARGV[8]
+  local token, ttl, retention, old = ARGV[1], ARGV[2], ARGV[3], ARGV[6]
+  local floor, rank, nodes = ARGV[7], ARGV[8], ARGV[9]
 
   local current = redis.pcall('GET', KEYS.lock)
   if failed(current) then return command_error('GET', current) end

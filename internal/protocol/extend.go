@@ -14,6 +14,7 @@ type ExtendArgs struct {
 	Grow  bool   // never shorten the lease
 	Adopt bool   // report the fence, metadata and mode
 	From  string // with Adopt, the token to take the lock over from, or empty
+	Fence int64  // on a quorum, the fence to raise the record to, or 0
 
 	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct_fence.lua.
 	Floor       int64
@@ -34,6 +35,9 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 		args[3], needed, fallback = "adopt", withoutQueue(keys.All()), withoutHolders
 	case keys.Shared: // waiters must hear of a shorter lease
 		needed, fallback = keys.All(), withoutQueue
+	}
+	if a.Fence > 0 || a.From != "" {
+		args = append(args, a.Fence)
 	}
 	if a.From != "" {
 		script, args = "swap", append(args, a.From)

@@ -29,7 +29,7 @@ type claim struct {
 	atRisk   bool             // the last extension found no majority
 	ballots  int              // rounds that have asked for votes
 	bound    int64            // the greatest bound of any handback
-	fence    int64            // recorded by a majority; 0 if unknown
+	fence    int64            // above all bounds; 0 if unknown
 	ticket   *protocol.Ticket // may be queued; nil if none was sent
 	place    int64            // of the ticket; 0 until it is queued
 	pauseDue time.Time        // a release after this time sets Turn.Pause; zero for never

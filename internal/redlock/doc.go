@@ -33,11 +33,24 @@
 // for the next attempt. An attempt without a majority hands its votes back, or
 // contenders with a minority each would block one another for a TTL.
 //
-// A handback may run late, during the next attempt. It therefore names a bound,
-// the greatest fence of its own attempt, and has no effect on a greater record.
-// The next attempt picks F above all bounds, so no handback can take away a
-// vote that it has counted. A release has no such protection, which is why
-// silent nodes are cleaned up only after the whole call has failed.
+// A handback may run at any later time. It therefore names a bound, the
+// greatest fence of its own attempt, and has no effect on a greater record.
+// The next attempt picks F above all bounds. A release has no such protection,
+// which is why silent nodes are cleaned up only after the whole call has failed.
+//
+// # Leases
+//
+// A token wins nodes B and C, while its handback to A is on its way. An extension
+// then finds the token on A and B. If the handback could still free A, the new
+// lease would be left on B alone. So every lease follows one rule: a node counts
+// only if it has set that lease, and its record is above every bound. For a reader,
+// that is its own record among the holders.
+//
+//   - An acquisition raises the records of its voters to F; see commit.
+//   - Extend and renewals carry F, and the script that sets the lease raises the
+//     record too.
+//   - Resume knows neither F nor the bounds. But any majority has a record of at
+//     least F, so Resume adopts the greatest. If a voter has less, a renewal follows.
 //
 // # Waiting
 //

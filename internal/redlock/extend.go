@@ -67,9 +67,17 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	if a.Adopt {
 		c.Metadata, c.Keys.Shared = r.held.Metadata, r.held.Shared
 	}
+	behind := false
+	if c.fence == 0 && a.From == "" { // an adopted lock's fence is at most the greatest record
+		c.fence = c.fenceOf(r.ballot)
+		behind = slices.Min(slices.Collect(maps.Values(r.fences))) < c.fence
+	}
 	fence, floor := c.fence, c.leaseFloor(r.ballot)
 	c.mu.Unlock()
-	if fence == 0 && !a.Grow { // an adopted lock's fence is at most the greatest record
+	if behind { // a renewal raises the records
+		return c.Extend(ctx, backend.ExtendAttempt{TTL: a.TTL, Grow: true})
+	}
+	if fence == 0 { // a new token gets its fence as in an acquisition
 		var err error
 		if fence, err = op.commit(r.ballot); err != nil {
 			return reply, err
@@ -100,7 +108,7 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{
 			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,
-			Floor: op.bound, Rank: n.rank, Nodes: len(op.states),
+			Fence: op.fence, Floor: op.bound, Rank: n.rank, Nodes: len(op.states),
 		}
 		return args.Request(&op.quorum.cfg, op.nodeTimeout, &op.Keys)
 	})

@@ -1,5 +1,5 @@
--- Gives back a vote that won no majority. A late handback cannot undo the token's
--- next attempt, which raises its fence above the bound before counting this node.
+-- Gives back a vote that won no majority. A late handback cannot undo a later attempt
+-- or extension, which raises the record above the bound before counting this node.
 --
 -- Keys: those of quorum/acquire.lua.
 -- Reply: DONE if the vote was returned, or NOT_HELD.
