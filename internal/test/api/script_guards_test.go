@@ -165,9 +165,9 @@ func TestExtendOffersTakenNodeOnlyToReaderThatCanRejoin(t *testing.T) {
 func TestSwapGivesFenceOnlyToReaderThatHolds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		minted := func(token, old string) bool {
-			const floor, rank, nodes = 0, 0, 3
+			const fence, floor, rank, nodes = 0, 0, 0, 3
 			before := r.HGet(holdersKey, token)
-			runScript(t, r, "swap", serverKeys, token, 60_000, 61_000, "adopt", old, floor, rank, nodes)
+			runScript(t, r, "swap", serverKeys, token, 60_000, 61_000, "adopt", fence, old, floor, rank, nodes)
 			return r.HGet(holdersKey, token) != before
 		}
 		old := r.acquire("a", time.Minute, asReader).Detach()
