@@ -52,6 +52,9 @@
 //   - Resume knows neither F nor the bounds. But any majority has a record of at
 //     least F, so Resume adopts the greatest. If a voter has less, a renewal follows.
 //
+// A late Extend can shorten a lease too. A holder therefore trusts no more than a
+// majority would keep in that case; see leaseFloor.
+//
 // # Waiting
 //
 // Waiters draw places as in Lamport's bakery algorithm. Each node proposes the

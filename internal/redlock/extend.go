@@ -18,6 +18,7 @@ type reelection struct {
 	held      protocol.ExtendReply // from a node that holds the token
 	available map[*node]string     // see protocol.ExtendReply.Record
 	revoked   bool
+	floors    []time.Duration // by node, as of the sending; see leaseFloor
 }
 
 func (r *reelection) record(n *node, text string) (bool, error) {
@@ -61,6 +62,8 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		return reply, nil
 	case !r.won():
 		return reply, undecided(ctx, r.round)
+	case !a.Grow: // one more vote may give the caller the whole lease
+		r.waitUntil(op.wait, func() bool { return r.leaseFloor() >= a.TTL || r.onlySuspectsLeft() })
 	}
 
 	c.mu.Lock()
@@ -72,7 +75,7 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		c.fence = c.fenceOf(r.ballot)
 		behind = slices.Min(slices.Collect(maps.Values(r.fences))) < c.fence
 	}
-	fence, floor := c.fence, c.leaseFloor(r.ballot)
+	fence := c.fence
 	c.mu.Unlock()
 	if behind { // a renewal raises the records
 		return c.Extend(ctx, backend.ExtendAttempt{TTL: a.TTL, Grow: true})
@@ -88,7 +91,7 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		op.retake(r.available)
 		op.removeOldToken(r)
 	}
-	return protocol.ExtendReply{Sent: r.sent, Held: true, Fence: fence, Floor: floor}, nil
+	return protocol.ExtendReply{Sent: r.sent, Held: true, Fence: fence, Floor: r.leaseFloor()}, nil
 }
 
 // reelect sends an extension and counts its votes. It returns nil if the claim is
@@ -105,6 +108,9 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 		}
 	}
 	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string)}
+	for i := range op.states {
+		r.floors = append(r.floors, op.states[i].extensions.floor())
+	}
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{
 			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,
@@ -147,15 +153,16 @@ func (op *operation) retake(available map[*node]string) {
 	}))
 }
 
-// leaseFloor returns the lease that a majority among b's voters keeps even if
-// all unanswered extensions run late. c.mu must be held.
-func (c *claim) leaseFloor(b *ballot) time.Duration {
+// leaseFloor returns the lease that a majority among r's voters keeps even if
+// earlier extensions run after r. That includes any that was answered while r was
+// under way, since replies on different connections do not show the order.
+func (r *reelection) leaseFloor() time.Duration {
 	var floors []time.Duration
-	for n := range b.fences {
-		floors = append(floors, c.states[n.index].extensions.floor())
+	for n := range r.fences {
+		floors = append(floors, r.floors[n.index])
 	}
 	slices.Sort(floors)
-	return floors[len(floors)-c.quorum.majority()]
+	return floors[len(floors)-r.quorum.majority()]
 }
 
 // extensions tracks the requests that may still shorten the lease on one node.

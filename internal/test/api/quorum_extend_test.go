@@ -215,3 +215,29 @@ func TestQuorumExtendSetsLeaseOnAllNodes(t *testing.T) {
 		require.ErrorIs(t, lock.Extend(t.Context(), time.Minute), redislock.ErrReleased)
 	})
 }
+
+// On node 0, a short Extend runs just after the long one that followed it. Both
+// have been answered by the time that the long one has its majority.
+func TestQuorumExtendAllowsForExtendThatItOvertook(t *testing.T) {
+	for name, thirdUp := range map[string]bool{"third node slow": true, "third node down": false} {
+		t.Run(name, func(t *testing.T) {
+			forWriterAndReader(t, func(t *testing.T, q *fakeQuorum, mode redislock.AcquireOption) {
+				lock := q.acquire("a", time.Minute, mode)
+				arrive := q.nodes[0].Net.Delay(opExtend)
+				require.NoError(t, lock.Extend(t.Context(), 10*time.Second))
+				synctest.Wait()
+				q.nodes[1].SetRTT(20 * time.Millisecond)
+				q.nodes[2].SetRTT(60 * time.Millisecond)
+				if !thirdUp {
+					q.nodes[2].Net.Down()
+				}
+				time.AfterFunc(15*time.Millisecond, arrive)
+				require.NoError(t, lock.Extend(t.Context(), time.Hour))
+				require.Less(t, q.nodes[0].TTL(lock.Key()), time.Minute)
+				require.Equal(t, thirdUp, time.Until(lock.Until()) > 50*time.Minute, "valid for %s", time.Until(lock.Until()))
+				q.nodes[2].Net.Up()
+				q.requireExcludesUntilEnd(lock)
+			})
+		})
+	}
+}
