@@ -66,7 +66,9 @@ func (op *operation) takeTurn(reg protocol.Registration) (protocol.AcquireReply,
 //
 // Each attempt keeps its votes until the other nodes have failed, which can take
 // seconds. Two such waiters would never leave their nodes free at the same time.
-// A new call still makes its first few attempts, to see whether the lock is held.
+//
+// A new call makes its first few attempts anyway, to see whether the lock is held.
+// But with a live subscription, it has a ticket at once and counts as a waiter.
 func (op *operation) awaitMajority(a backend.AcquireAttempt) error {
 	op.tries++
 	if isNew := !a.Waiting && op.tries <= retry.MaxAttempts; isNew || !op.quorum.cutOff() {
@@ -77,6 +79,9 @@ func (op *operation) awaitMajority(a backend.AcquireAttempt) error {
 	r := op.send(op.quorum.nodes, func(*node, string) (bool, error) { return true, nil }, same(read))
 	if r.waitUntil(op.wait, r.winnerKnown); !r.won() {
 		return undecided(op.ctx, r)
+	}
+	for _, n := range op.quorum.nodes { // or the vote would skip those that have yet to answer
+		n.health.probeNow()
 	}
 	return nil
 }

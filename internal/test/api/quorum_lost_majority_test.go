@@ -107,3 +107,23 @@ func TestQuorumWaitersWithMinorityLeaveItToOthers(t *testing.T) {
 		})
 	}
 }
+
+// With a bare majority, one more failure before the first renewal would cost the lock.
+func TestQuorumWaiterTakesEveryNodeAfterOutage(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		q.acquire("a", 3*time.Second).Detach()
+		granted := q.enqueue(q.locker())
+		for i, r := range q.nodes {
+			r.SetRTT(time.Duration(1+i) * time.Millisecond)
+			r.Net.Down()
+		}
+		time.Sleep(10 * time.Second)
+		for _, r := range q.nodes {
+			r.Net.Up()
+		}
+		lock := <-granted
+		time.Sleep(shortTimeout)
+		q.requireOn("a", lock.Token(), 0, 1, 2)
+		require.NoError(t, lock.Release(t.Context()))
+	})
+}
