@@ -1,5 +1,5 @@
 // Package simulation checks the library's guarantees in randomly generated
-// worlds.
+// worlds, and in every schedule of a few short scenes.
 //
 // The library, go-redis and the scripts are real. Time (testing/synctest), the
 // network (memnet) and the servers (miniredis, each with its own clock) are
@@ -60,6 +60,17 @@
 //   - nor does a call that meets a forgotten connection or a moving slot;
 //   - under WithOutageWait, no call gives up early on a transient error;
 //   - a finished tick is recorded if Redis is back within the lease.
+//
+// # The search
+//
+// Random worlds rarely line up two faults. The search therefore plays short scenes
+// (scenes_test.go) under every schedule of one faulty request and one broken link.
+// A director imposes the schedule, and lists the choices that could follow it. The
+// search tries each of those in turn, so it also reaches requests that only an
+// earlier fault has caused. A stage adds one check to those of safety above: a
+// majority's leases always outlast each valid handle.
+//
+// docs/internals/faults.md says what the search leaves out.
 //
 // # Reproducing a world
 //

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -94,6 +95,19 @@ func (r *record) votes(token string) (votes int) {
 }
 
 func (r *record) heldBy(token string) bool { return r.votes(token) >= r.majority() }
+
+// majorityLease returns for how long a majority keeps token or its minimum hold,
+// if no more requests arrive.
+func (r *record) majorityLease(token string) time.Duration {
+	leases := make([]time.Duration, len(r.nodes))
+	for i, n := range r.nodes {
+		if g := cmp.Or(findGrant(n.live(), token), findGrant(n.live(), keptMarker+token)); g != nil {
+			leases[i] = g.until.Sub(n.clock.now())
+		}
+	}
+	slices.Sort(leases)
+	return leases[len(leases)-r.majority()]
+}
 
 // freeSince reports whether a majority of the nodes is free, and since when.
 func (r *record) freeSince() (since time.Time, free bool) {

@@ -40,6 +40,8 @@ type instance struct {
 	running sync.Mutex        // held while a script runs
 	scripts map[string]string // sources by digest
 	crashed bool
+
+	afterScript func(script string) // may be nil
 }
 
 func newRedisServer(w *world, id int, c *clock) *redisServer {
@@ -162,6 +164,9 @@ func (i *instance) eval(peer *server.Peer, cmd string, args []string) {
 	if prefix, name, _ := strings.Cut(keys[0], lockPrefix); name != "" && (prefix == "" || prefix == hookPrefix) {
 		s := i.read(keys[0], prefix+companionKey(name, leasesSuffix), prefix+companionKey(name, holdersSuffix))
 		i.checker.scriptRan(i.id, name, scriptName(source), args, s.grants(name))
+	}
+	if i.afterScript != nil {
+		i.afterScript(scriptName(source))
 	}
 }
 

@@ -47,7 +47,7 @@ func simulate(t *testing.T, p plan) (r result) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(p, &beat)
 		w.run(t.Context())
-		r = result{time.Since(w.began), w.checker.acquisitions, w.faults, w.checker.trace, w.checker.violations}
+		r = w.result()
 	})
 	return r
 }
@@ -101,6 +101,10 @@ func (w *world) run(ctx context.Context) {
 	if n := libraryGoroutines() - idle; n > 0 {
 		w.checker.report("", "%d goroutines are left at the end", n)
 	}
+	w.close()
+}
+
+func (w *world) close() {
 	for _, p := range w.processes {
 		p.close()
 	}
@@ -108,6 +112,10 @@ func (w *world) run(ctx context.Context) {
 		s.crash()
 	}
 	time.Sleep(2 * time.Second) // go-redis notices a closed client only on its next redial
+}
+
+func (w *world) result() result {
+	return result{w.age(), w.checker.acquisitions, w.faults, w.checker.trace, w.checker.violations}
 }
 
 // age returns the time since the world began.

@@ -166,3 +166,28 @@ var faults = []fault{
 		{"internal/waitq/shared.go", "q.place == 0 && !served.admitted", "q.place == 0"},
 	}},
 }
+
+// searchFaults are like faults, for -search.
+var searchFaults = []fault{
+	{"a handback ignores its bound", "longer,quorum", []patch{
+		{"lua/quorum/handback.lua", " and tonumber(fence) <= tonumber(bound)", ""},
+	}},
+	{"an acquisition skips the round that records its fence", "longer,quorum", []patch{
+		{"internal/redlock/ballot.go", "recorded < op.quorum.majority()", "false"},
+	}},
+	{"a lease ignores extensions that may run late", "shorter,quorum", []patch{
+		{"internal/redlock/extend.go", "floors[len(floors)-r.quorum.majority()]", "protocol.MaxLease"},
+	}},
+	{"a lease ignores a late extension once that is answered", "shorter,quorum", []patch{
+		{"internal/redlock/extend.go", "op.atRisk = !r.won()", `op.atRisk = !r.won()
+			for i := range r.floors {
+				r.floors[i] = op.states[i].extensions.floor()
+			}`},
+	}},
+	{"a late handback undoes a renewal", "renewal,quorum", []patch{
+		{"internal/redlock/extend.go", "Fence: op.fence, Floor:", "Floor:"},
+	}},
+	{"a late handback undoes Resume", "resume,quorum", []patch{
+		{"internal/redlock/extend.go", "if behind {", "if behind && false {"},
+	}},
+}

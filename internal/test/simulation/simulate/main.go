@@ -5,6 +5,8 @@
 //	go run ./internal/test/simulation/simulate -tags hot,quorum     # only such worlds
 //	go run ./internal/test/simulation/simulate -faults              # check that known bugs are found
 //	go run ./internal/test/simulation/simulate -runs 5              # check that each seed repeats its trace
+//	go run ./internal/test/simulation/simulate -search              # every schedule of the scenes
+//	go run ./internal/test/simulation/simulate -search -faults      # check that the search finds known bugs
 //
 // It builds the simulation with a patched Go runtime (build.go), which takes
 // about a minute the first time.
@@ -16,6 +18,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"os/exec"
 	"strings"
@@ -31,12 +34,15 @@ func main() {
 	jobs := flag.Int("jobs", 2, "number of worlds to run in parallel")
 	runs := flag.Int("runs", 1, "run each world this many times, and fail if its traces differ")
 	findFaults := flag.Bool("faults", false, "inject known bugs one at a time and report how soon each is found")
+	search := flag.Bool("search", false, "run every schedule of the scenes instead of random worlds; -seed and -worlds then count the scenes' variants, and -tags takes parts of their names")
 	all := flag.Bool("all", false, "continue after a failure and print every one")
 	only := flag.String("only", "", "with -faults: inject only those whose name contains this text")
 	tags := flag.String("tags", "", "run only worlds with these comma-separated tags: a kind of world or fault; single, quorum or cluster; exclusive, shared or limited; hooks; outage wait; for recovery worlds, alone (one fault) and nagging (impatient calls throughout); for map worlds, writers, readers, pairs, tries, leader, arrivals or links")
 	flag.Parse()
 	switch {
 	case *worlds > 0:
+	case *search:
+		*worlds = math.MaxUint32
 	case *findFaults:
 		*worlds = 1000
 	default:
@@ -46,7 +52,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	r := runner{dir: dir, seed: *seed, worlds: *worlds, limit: *limit, jobs: *jobs, runs: *runs, all: *all && !*findFaults}
+	r := runner{dir: dir, seed: *seed, worlds: *worlds, limit: *limit, jobs: *jobs, runs: *runs, all: *all && !*findFaults, search: *search}
 	if *findFaults {
 		err = r.findFaults(*only)
 	} else {
@@ -64,6 +70,7 @@ type runner struct {
 	jobs         int
 	runs         int  // of each world
 	all          bool // continue after a failure
+	search       bool // a seed stands for all schedules of one variant of a scene
 }
 
 // check runs the worlds and returns the first failure.
@@ -80,15 +87,21 @@ func (r *runner) check(tags string) error {
 	if r.worlds == 1 {
 		return errors.New(found.failure)
 	}
+	if r.search {
+		return fmt.Errorf("%s\n\nTo reproduce: go run ./internal/test/simulation/simulate -search -worlds 1 -seed %d -tags=%q", found.failure, found.seed, tags)
+	}
 	return fmt.Errorf("%s\n\nTo reproduce and shrink: go run ./internal/test/simulation/simulate -worlds 1 -seed %d -tags=%s", found.failure, found.seed, tags)
 }
 
 // findFaults injects each matching fault and fails if the simulation misses
 // one.
 func (r *runner) findFaults(only string) error {
-	missed := 0
+	missed, known := 0, faults
+	if r.search {
+		known = searchFaults
+	}
 	fmt.Println("| fault | found after | by |\n| --- | --- | --- |")
-	for _, f := range faults {
+	for _, f := range known {
 		if !strings.Contains(f.name, only) {
 			continue
 		}
@@ -152,6 +165,9 @@ func (r *runner) run(binary string, tags string) result {
 					return
 				}
 				one := r.repeatWorld(binary, seed, tags)
+				if one.Worlds == 0 && one.failure == "" { // past the last variant
+					return
+				}
 				mu.Lock()
 				all.add(one)
 				if r.all && one.failure != "" {
@@ -180,9 +196,9 @@ func (r *result) add(one result) {
 
 // repeatWorld runs one world r.runs times. It fails if two runs differ.
 func (r *runner) repeatWorld(binary string, seed uint64, tags string) result {
-	first := runWorld(binary, seed, tags, r.worlds == 1)
+	first := r.runWorld(binary, seed, tags, r.worlds == 1)
 	for run := 2; run <= r.runs && first.failure == ""; run++ {
-		if again := runWorld(binary, seed, tags, false); again.Trace != first.Trace {
+		if again := r.runWorld(binary, seed, tags, false); again.Trace != first.Trace {
 			first.seed = seed
 			first.failure = fmt.Sprintf("seed %d has trace %x in run 1, and %x in run %d", seed, first.Trace, again.Trace, run)
 		}
@@ -192,23 +208,27 @@ func (r *runner) repeatWorld(binary string, seed uint64, tags string) result {
 
 // runWorld runs one world, with one thread and no garbage collection to keep
 // scheduling deterministic.
-func runWorld(binary string, seed uint64, tags string, shrink bool) (r result) {
-	cmd := exec.Command(binary, "-test.run=^TestSimulation$", "-test.v")
+func (r *runner) runWorld(binary string, seed uint64, tags string, shrink bool) (res result) {
+	test := "^TestSimulation$"
+	if r.search {
+		test = "^TestEverySchedule$"
+	}
+	cmd := exec.Command(binary, "-test.run="+test, "-test.v")
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=2GiB",
 		"REDISLOCK_SIMULATION_STRIDE=0", fmt.Sprint("REDISLOCK_SIMULATION_SEED=", seed),
 		"REDISLOCK_SIMULATION_TAGS="+tags, fmt.Sprint("REDISLOCK_SIMULATION_SHRINK=", shrink))
 	out, err := cmd.CombinedOutput()
 	for line := range strings.Lines(string(out)) {
 		if report, ok := strings.CutPrefix(line, "report "); ok {
-			err = errors.Join(err, json.Unmarshal([]byte(report), &r))
+			err = errors.Join(err, json.Unmarshal([]byte(report), &res))
 		}
 	}
 	if err != nil {
 		_, text, _ := strings.Cut(string(out), "\n") // skip "=== RUN"
-		r.failure, r.seed = strings.TrimSpace(text), seed
+		res.failure, res.seed = strings.TrimSpace(text), seed
 		if text == "" {
-			r.failure = err.Error()
+			res.failure = err.Error()
 		}
 	}
-	return r
+	return res
 }
