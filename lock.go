@@ -314,8 +314,10 @@ func (l *Lock) checkHeld() error {
 // the handle has ended or is being released, Detach does nothing and returns
 // "".
 //
-// A renewal or Extend that is still on its way may arrive after the Resume. It
-// then sets the lease to its own TTL, without the new holder knowing.
+// An earlier Extend or Resume may reach Redis after the next Resume. It then sets
+// the lease to its own TTL without the new holder knowing, and a shorter lease can
+// give two holders. On a quorum, even a call that has succeeded may still be on
+// its way to a minority. [WithNewToken] prevents this.
 func (l *Lock) Detach() string {
 	if l.isZero() || l.cause() != nil {
 		return ""
