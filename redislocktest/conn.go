@@ -31,6 +31,15 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// SetWriteDeadline precedes each request. On a closed connection, it fails as a
+// dial does during Down, so that the client knows that nothing was sent.
+func (c *conn) SetWriteDeadline(t time.Time) error {
+	if c.Conn.SetWriteDeadline(t) != nil {
+		return memnet.ErrRefused
+	}
+	return nil
+}
+
 // SyscallConn implements [syscall.Conn]. Its error tells go-redis that an idle
 // connection was closed, before a request is sent on it.
 func (c *conn) SyscallConn() (syscall.RawConn, error) {

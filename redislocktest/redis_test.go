@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -166,19 +167,80 @@ func TestDownAndUp(t *testing.T) {
 func TestUpDiscardsClosedIdleConnections(t *testing.T) {
 	inBoth(t, func(t *testing.T) {
 		r := redislocktest.New(t)
-		var conns []*redis.Conn
-		for range 20 {
-			conn := r.Client().Conn()
-			require.NoError(t, conn.Ping(t.Context()).Err())
-			conns = append(conns, conn)
-		}
-		for _, conn := range conns {
-			require.NoError(t, conn.Close())
-		}
-		require.EqualValues(t, 20, r.Client().PoolStats().IdleConns)
+		fillPool(t, r.Client())
 		r.Down()
 		r.Up()
 		acquire(t, r.Locker(), "a", time.Hour)
+	})
+}
+
+// fillPool leaves more idle connections than any call has attempts.
+func fillPool(t *testing.T, client *redis.Client) {
+	t.Helper()
+	var conns []*redis.Conn
+	for range 20 {
+		conn := client.Conn()
+		require.NoError(t, conn.Ping(t.Context()).Err())
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		require.NoError(t, conn.Close())
+	}
+	require.EqualValues(t, 20, client.PoolStats().IdleConns)
+}
+
+// On Windows, go-redis uses an idle connection without checking it.
+func TestDownAndUpWithoutCheckOfIdleConnections(t *testing.T) {
+	inBoth(t, func(t *testing.T) {
+		ctx, r := t.Context(), redislocktest.New(t)
+		client, dial := r.Client(), r.Client().Options().Dialer
+		client.Options().Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return struct{ net.Conn }{conn}, err // hides SyscallConn
+		}
+		lock := acquire(t, r.Locker(), "a", time.Hour)
+		fillPool(t, client)
+		r.Down()
+		require.ErrorContains(t, client.Ping(ctx).Err(), "connection refused")
+		require.ErrorContains(t, lock.Release(ctx), "connection refused")
+		require.NoError(t, lock.Err(), "nothing was sent")
+		r.Up()
+		require.NoError(t, lock.Release(ctx))
+
+		// These calls make only one attempt.
+		client.Options().MaxRetries = 0
+		for range 2 {
+			require.NoError(t, client.Ping(ctx).Err())
+			_, err := client.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Ping(ctx).Err() })
+			require.NoError(t, err)
+			r.Down()
+			r.Up()
+		}
+	})
+}
+
+// noCommands is a hook that fails the test on any command.
+type noCommands struct{ t *testing.T }
+
+func (noCommands) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (h noCommands) ProcessHook(redis.ProcessHook) redis.ProcessHook {
+	return func(_ context.Context, cmd redis.Cmder) error { h.t.Errorf("the hook saw %v", cmd); return nil }
+}
+
+func (h noCommands) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(_ context.Context, cmds []redis.Cmder) error { h.t.Errorf("the hook saw %v", cmds); return nil }
+}
+
+func TestUpTakesNoTimeAndShowsHooksNoCommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, began := redislocktest.New(t), time.Now()
+		fillPool(t, r.Client())
+		r.Client().AddHook(noCommands{t})
+		r.Down()
+		r.Up()
+		require.Zero(t, time.Since(began))
+		require.Positive(t, r.Client().Options().MaxRetries)
 	})
 }
 

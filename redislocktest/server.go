@@ -1,6 +1,7 @@
 package redislocktest
 
 import (
+	"context"
 	"strconv"
 	"sync"
 	"testing"
@@ -19,6 +20,7 @@ type fakeServer struct {
 	*miniredis.Miniredis
 	network, rivalNetwork *memnet.Network // only the program's can fail
 	client, rivalClient   *redis.Client
+	sweeper               *redis.Client // has the pools of client, but no hooks or retries
 
 	mu         sync.Mutex // taken before the mutex of miniredis
 	now        time.Time
@@ -51,6 +53,8 @@ func startServer(t testing.TB) *fakeServer {
 	serve := s.Server().ServeConn // calling Server later would race with Close
 	s.network, s.rivalNetwork = memnet.New(serve), memnet.New(serve)
 	s.client, s.rivalClient = s.connect(s.network), s.connect(s.rivalNetwork)
+	s.sweeper = s.client.WithTimeout(nodeTimeout)
+	s.sweeper.Options().MaxRetries = 0
 	running.Store(s, nil)
 	return s
 }
@@ -107,6 +111,23 @@ func (s *fakeServer) setDown(down bool) {
 	s.network.Refuse(down)
 	if down {
 		s.network.Cut()
+	} else {
+		s.discardClosedConns()
+	}
+}
+
+// discardClosedConns spends a request on each of the client's idle connections.
+// On Windows, go-redis does not check them, so the program's requests would fail
+// instead.
+func (s *fakeServer) discardClosedConns() {
+	ctx, stats := context.Background(), s.client.PoolStats()
+	for range stats.IdleConns {
+		s.sweeper.Ping(ctx)
+	}
+	if stats.PipelineStats != nil {
+		for range stats.PipelineStats.IdleConns {
+			_, _ = s.sweeper.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Ping(ctx).Err() })
+		}
 	}
 }
 
