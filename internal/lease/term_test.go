@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -363,7 +364,10 @@ func TestClockJumpsDuringRequest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			machine := new(clocktest.Clock)
-			clocks := &Clocks{Now: machine.Now}
+			// Only the monotonic clock tells "before" from "during". A coarse one,
+			// as on Windows, would stand still through all of these ticks.
+			var readings atomic.Int64
+			clocks := &Clocks{Now: func() time.Time { return machine.Now().Add(time.Duration(readings.Add(1))) }}
 			applyJumps := func(gains []time.Duration) {
 				for i, gained := range gains {
 					if i > 0 {
@@ -375,7 +379,7 @@ func TestClockJumpsDuringRequest(t *testing.T) {
 			clocks.Begin()
 			defer clocks.End()
 			applyJumps(c.before)
-			sent := machine.Now()
+			sent := clocks.Now()
 			applyJumps(c.during)
 			term := new(Term)
 			term.Start(clocks, sent, time.Hour, func() {})
