@@ -366,3 +366,32 @@ func TestOutageWaitOfSetCountsUntilItsFailure(t *testing.T) {
 		require.NoError(t, coveredCalls["set"].run(t.Context(), lk, "a", doNothing))
 	})
 }
+
+// A vote on the last server may be that of another call, and shows no holder.
+func TestOutageWaitEndsDespiteVoteOnMinority(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		lk := q.locker(withOutageWait)
+		q.nodes[2].TakeOver("lock:a")
+		for _, r := range q.nodes[:2] {
+			r.AddLatency() // the vote arrives before their errors
+		}
+		failFor(q.nodes[:2], "", loadingReply, 3*outageWait)
+		end := time.Now().Add(outageWait)
+		require.ErrorContains(t, lk.WithLock(t.Context(), "a", time.Minute, doNothing), loadingReply)
+		require.WithinRange(t, time.Now(), end, end.Add(outageWait/2))
+		time.Sleep(2 * time.Minute) // for cleanup
+	})
+}
+
+// Slow replies let the set's first tries use up much of the limit.
+func TestOutageWaitOfSetIncludesItsFirstTries(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		const rtt = 2 * time.Second
+		r.SetRTT(rtt)
+		failFor([]*fakeRedis{r}, opAcquire, loadingReply, 3*outageWait)
+		end := time.Now().Add(outageWait)
+		require.ErrorContains(t, coveredCalls["set"].run(t.Context(), r.locker(withOutageWait), "a", doNothing), loadingReply)
+		require.WithinRange(t, time.Now(), end, end.Add(2*rtt))
+		time.Sleep(2 * time.Minute) // for cleanup
+	})
+}
