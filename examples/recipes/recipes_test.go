@@ -144,6 +144,43 @@ func TestUnlockByNameReportsLossAndSparesOthers(t *testing.T) {
 	})
 }
 
+func TestUnlockByNameOutlastsRestart(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		m := &Mutexes{Locker: r.Locker()}
+		ctx, hangUp := context.WithCancel(t.Context())
+		require.NoError(t, m.Lock(ctx, "a"))
+		hangUp()
+		r.Down()
+		time.AfterFunc(3*time.Second, r.Up)
+		require.NoError(t, m.Unlock(ctx, "a"))
+		r.Hold("a") // fails unless the name is free
+	})
+}
+
+func TestUnlockByNameGivesUp(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, m := t.Context(), &Mutexes{Locker: r.Locker()}
+		unlockWithin := func(limit time.Duration) error {
+			start := time.Now()
+			err := m.Unlock(ctx, "a")
+			require.Less(t, time.Since(start), limit)
+			return err
+		}
+		require.NoError(t, m.Lock(ctx, "a"))
+		r.Down()
+		require.ErrorContains(t, unlockWithin(31*time.Second), "refused")
+		r.Up()
+
+		require.NoError(t, m.Lock(ctx, "a"))
+		r.Lose("a")
+		require.ErrorIs(t, unlockWithin(time.Second), redislock.ErrNotHeld)
+
+		require.NoError(t, m.Lock(ctx, "a"))
+		require.NoError(t, r.Client().Close())
+		require.ErrorIs(t, unlockWithin(time.Second), redis.ErrClosed)
+	})
+}
+
 func TestReleaseByToken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
 		ctx, here, there := t.Context(), r.Locker(), redislock.New(r.Client())
