@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -197,5 +198,23 @@ func TestCommonCasesComeBeforeAnyFunction(t *testing.T) {
 	for _, name := range []string{"acquire", "extend", "release", "shared/release", "quorum/release"} {
 		before, _, _ := strings.Cut(scripts[name].Source(), "function")
 		require.Contains(t, before, "return ", name)
+	}
+}
+
+// Git may convert a vendored copy, where our .gitattributes has no effect.
+func TestScriptsAreTheSameProgramsWithCRLF(t *testing.T) {
+	converted := make(fstest.MapFS)
+	for file := range luaFiles(t) {
+		text, err := sources.ReadFile(file)
+		require.NoError(t, err)
+		converted[file] = &fstest.MapFile{Data: regexp.MustCompile(`\r?\n`).ReplaceAll(text, []byte("\r\n"))}
+	}
+	vendored := protocol.Load(converted)
+	for _, name := range scriptNames(t) {
+		want, err := parse.Parse(strings.NewReader(scripts[name].Source()), name)
+		require.NoError(t, err)
+		got, err := parse.Parse(strings.NewReader(vendored[name].Source()), name)
+		require.NoError(t, err)
+		require.True(t, reflect.DeepEqual(want, got), "%s has another syntax tree", name)
 	}
 }

@@ -8,6 +8,14 @@ step_format() {
 	shellcheck --external-sources --check-sourced .ci/run .ci/modules .ci/mutation examples/failover/failover.sh
 }
 
+# step_crlf checks out the index as a clone on Windows does. If that changes no
+# file, the results of the other steps hold for such a clone too.
+step_crlf() {
+	git -c core.autocrlf=false checkout-index --all --prefix="$tmp/lf/"
+	git -c core.autocrlf=true checkout-index --all --prefix="$tmp/crlf/"
+	diff -rq "$tmp/lf" "$tmp/crlf" || fail 'core.autocrlf changes these files; see .gitattributes'
+}
+
 step_tidy() {
 	bash .ci/modules check
 	in_modules "$(modules)" check_module
