@@ -52,3 +52,7 @@ step_lint() {
 step_errorlint() {
 	in_modules "$(modules)" go vet -vettool="$(tool "$ERRORLINT")" ./...
 }
+
+step_workflow() {
+	"$(tool "$ACTIONLINT")" .github/workflows/*.yml
+}

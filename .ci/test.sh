@@ -47,6 +47,14 @@ step_test() {
 	go test -short ./...
 }
 
+step_test32() {
+	if [ "$(go env GOHOSTARCH)" != amd64 ]; then
+		warn 'test32 was skipped, since it needs an amd64 host'
+		return
+	fi
+	GOARCH=386 step_test
+}
+
 # The API suite runs in the background. It uses virtual time, so only this timeout
 # limits a slow run. The extra steps can leave it little processor time.
 readonly API_TIMEOUT=45m

@@ -41,3 +41,19 @@ jobs:
       - run: bash .ci/run ${{ github.event_name != 'pull_request' && 'all' || '' }}
         env:
           NEWEST_GO_REDIS: ${{ github.event_name == 'schedule' && 'latest' || '' }}
+
+  readme: # its two commands, which need only Go
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache-dependency-path: "**/go.sum"
+      - run: go -C examples run ./quickstart
+      - run: go test -short ./...
