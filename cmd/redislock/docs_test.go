@@ -251,6 +251,13 @@ func TestHelpListsFlagsOfFlockAfterOurOwn(t *testing.T) {
 	require.Contains(t, invoke(t, "", "help", "-man").stdout.String(), roff(aboutFlock))
 }
 
+func TestHelpShowsFlagsOnFirstScreen(t *testing.T) {
+	t.Parallel()
+	lines := strings.SplitAfter(invoke(t, "", "run", "-h").stdout.String(), "\n")
+	require.Regexp(t, `(?s)\n  -try\n.*\n  -ttl .*\n  -wait `, strings.Join(lines[:24], ""))
+	require.Contains(t, strings.Join(lines, ""), aboutRun)
+}
+
 func TestHelpCoversSubcommandsAndFlags(t *testing.T) {
 	t.Parallel()
 	all, manual := invoke(t, "", "help").stdout.String(), invoke(t, "", "help", "-man").stdout.String()

@@ -176,14 +176,14 @@ func overview(w io.Writer) error {
 
 func (c *subcommand) help(w io.Writer) error {
 	fmt.Fprintf(w, "Usage: %s\n\n%s\n", c.synopsis(), c.introduction())
-	if c.description != "" {
-		fmt.Fprintf(w, "\n%s\n", c.description)
-	}
 	if len(c.flags) > 0 {
 		fmt.Fprint(w, "\nFlags:\n\n")
 	}
 	for _, group := range c.ownFlags() {
 		printFlags(w, group)
+	}
+	if c.description != "" {
+		fmt.Fprintf(w, "\n%s\n", c.description)
 	}
 	if c.likeFlock {
 		fmt.Fprintf(w, "\n%s\n", aboutFlock)
