@@ -253,25 +253,17 @@ func withReplicas(option string, n int, timeout time.Duration, strict bool) Opti
 // default, since calls then also fail when the servers or this host are merely
 // slow.
 //
-// The default is a tenth of the TTL, between 5 and 500 ms, and 500 ms for a
-// request that sets no lease. It adapts: a majority gets as long as one server
-// would, and any other server at least twice as long as the majority took. A
-// server that freezes may stall a busy name once, for about a second, or for 4 s
-// if the call must first connect to it. A distant server slows a busy name while
-// the near ones keep disagreeing.
-//
-// A waiter that is woken has twice d to take its turn, and at least 100 ms. By
-// default it has 500 ms, and longer while the majority is slow. A frozen waiter
-// delays the others for that long.
+// The default depends on the TTL, and grows while the majority is slow. See
+// [Slow and lost servers] for the figures.
 //
 // d should be well above the round trip and well below the TTL, since an
-// acquisition can wait for it twice while its lease is already running. Apart
-// from split votes and connection setup, TryAcquire ends within that time.
+// acquisition can wait for it twice while its lease is already running. Split
+// votes and connection setup take extra time. A waiter that is woken has at least
+// twice d to take its turn.
 //
-// The timeout starts when the request is written. A server that has not just
-// failed gets extra time to set up a connection, and more when many calls are
-// waiting for it. Less than 1 ms counts as 1 ms. WithNodeTimeout panics unless
-// d is positive.
+// Less than 1 ms counts as 1 ms. WithNodeTimeout panics unless d is positive.
+//
+// [Slow and lost servers]: https://github.com/redislock/redislock/blob/main/docs/quorum.md#slow-and-lost-servers
 func WithNodeTimeout(d time.Duration) Option {
 	mustBePositive("WithNodeTimeout", d)
 	return func(o *options) {
