@@ -539,6 +539,35 @@ func ExampleError_holder() {
 	// acquire lock:deploy held by vm/3204
 }
 
+// Acquire does not renew a lease by default. With a watchdog, the work may take
+// longer than the TTL. It must still stop if the lock is lost.
+func ExampleWithWatchdog() {
+	client, server := exampleRedis()
+	defer server.Close()
+	defer client.Close()
+	ctx := context.Background()
+	locker := redislock.New(client)
+
+	// The lease is renewed every 10 s, until Release.
+	lock, err := locker.Acquire(ctx, "import", 30*time.Second, redislock.WithWatchdog())
+	if err != nil {
+		panic(err)
+	}
+	defer func() { fmt.Println("release:", lock.Release(context.WithoutCancel(ctx))) }()
+
+	held, cancel := lock.Context(ctx)
+	defer cancel()
+	select {
+	case <-time.After(10 * time.Millisecond): // the work
+		fmt.Println("imported")
+	case <-held.Done():
+		fmt.Println("stopped:", context.Cause(held))
+	}
+	// Output:
+	// imported
+	// release: <nil>
+}
+
 // Extend resets the lease. If the lock is no longer held, Extend fails and does
 // not recreate it.
 func ExampleLock_Extend() {
