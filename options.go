@@ -183,6 +183,9 @@ func WithPollInterval(d time.Duration) Option {
 // reconnect. In a longer outage, a call returns the outage's error soon after d,
 // or up to about 15 s later if the server is silent. d does not limit a call that
 // has seen the lock held, or that queues behind such a call or a local holder.
+//
+// Limit the number of concurrent calls, since they pile up during an outage. A
+// process that is short of CPU may not catch up with them afterwards.
 func WithOutageWait(d time.Duration) Option {
 	mustBePositive("WithOutageWait", d)
 	return func(o *options) {

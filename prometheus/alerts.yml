@@ -7,7 +7,8 @@
 # The errors of a short outage stay in a five-minute rate long after it is over.
 # "changes(x[15m:1m]) > 2" therefore requires errors in three of the last fifteen
 # minutes. One quick restart touches at most two, while a crash loop keeps adding
-# more. The rules need at least one sample per minute.
+# more. Stray errors and a counter's reset count too. The rules need at least one
+# sample per minute.
 groups:
   - name: redislock
     rules:

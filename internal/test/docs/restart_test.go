@@ -10,6 +10,7 @@ import (
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/internal/test/fakeredis"
+	"github.com/redislock/redislock/redislocktest"
 )
 
 // These tests check the advice on restarts in docs/deployments.md. packOrder
@@ -55,5 +56,25 @@ func TestWorkThatEndsDuringRestartIsNotReleased(t *testing.T) {
 			downFor(r, 15*time.Second)
 			return nil
 		}), redislock.ErrNotReleased)
+	})
+}
+
+// The README says so, for a Locker without WithOutageWait.
+func TestCallBehindOwnLockerWaitsInOutageUntilItsLimit(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, locker := t.Context(), redislock.New(r.Client(), redislock.WithLogger(nil))
+		_, err := locker.Acquire(ctx, "held", time.Hour)
+		require.NoError(t, err)
+		r.Hold("awaited")
+		go locker.Acquire(ctx, "awaited", time.Hour)
+		time.Sleep(time.Second)
+
+		r.Down()
+		for name, want := range map[string]time.Duration{"held": time.Minute, "awaited": time.Minute, "other": 0} {
+			start := time.Now()
+			_, err := locker.Acquire(ctx, name, time.Hour, redislock.WithWait(time.Minute))
+			require.Error(t, err)
+			require.WithinDuration(t, start.Add(want), time.Now(), time.Second, name)
+		}
 	})
 }
