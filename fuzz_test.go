@@ -49,6 +49,7 @@ func roundTrip(t *testing.T, m *miniredis.Miniredis, lk *Locker, prefix, name, m
 	if ttl >= MinTTL && ttl < time.Minute {
 		ttl += time.Minute // in real time, a short lease could expire on a busy machine
 	}
+	fakeredis.SkipIfExpiryOverflows(t, ttl)
 	lock, err := lk.TryAcquire(ctx, name, ttl, WithMetadata(metadata))
 	switch {
 	case name == "":
@@ -211,6 +212,7 @@ func FuzzTickets(f *testing.F) {
 		lock, err := lk.TryAcquire(ctx, name, time.Minute)
 		require.NoError(t, err)
 		waiter := &protocol.Spec{TTL: time.Duration(ttl) * time.Millisecond, Metadata: metadata}
+		fakeredis.SkipIfExpiryOverflows(t, waiter.TTL)
 		text := waiter.TicketFor("in").Text(prefix, &keys, protocol.NewToken("waiter"))
 		inbox.Subscribe(prefix + "inbox:in")
 		defer inbox.Unsubscribe(prefix + "inbox:in")

@@ -19,7 +19,8 @@
 //
 // The server is [miniredis]. It has no ACL, cluster or eviction, pretends that
 // replicas acknowledge every write, and may drop the fence record of a free name
-// early. Tests that depend on those need a real server.
+// early. On 32-bit systems, it rejects a lease of more than 24 days. Tests that
+// depend on those need a real server.
 //
 // [miniredis]: https://github.com/alicebob/miniredis
 package redislocktest

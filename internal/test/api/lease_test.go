@@ -22,6 +22,7 @@ func TestTTLValidation(t *testing.T) {
 	for _, ttl := range ttls {
 		for op, set := range ttlSetters {
 			t.Run(fmt.Sprintf("%s/%d", op, ttl), func(t *testing.T) {
+				fakeredis.SkipIfExpiryOverflows(t, ttl)
 				inBubble(t, func(t *testing.T, r *fakeRedis) { set(t, r, ttl) })
 			})
 		}

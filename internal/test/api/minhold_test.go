@@ -162,6 +162,7 @@ func TestExtremeMinHolds(t *testing.T) {
 		24 * time.Hour: 24 * time.Hour, maxLease: maxLease, math.MaxInt64: maxLease,
 	} {
 		t.Run(fmt.Sprint(d), func(t *testing.T) {
+			fakeredis.SkipIfExpiryOverflows(t, d)
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lock := r.acquire("a", time.Second, redislock.WithMinHold(d))
 				require.NoError(t, lock.Release(t.Context()))

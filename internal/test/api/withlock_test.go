@@ -229,6 +229,7 @@ func TestWithLockBoundsWaitForRelease(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/endless ctx %t", name, endless), func(t *testing.T) {
+				fakeredis.SkipIfExpiryOverflows(t, c.ttl)
 				inBubble(t, func(t *testing.T, r *fakeRedis) {
 					ctx, cancel := sibling.WithCancel(t.Context())
 					defer cancel()

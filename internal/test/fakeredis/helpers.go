@@ -2,6 +2,7 @@ package fakeredis
 
 import (
 	"context"
+	"math"
 	"sync"
 	"testing"
 	"time"
@@ -55,5 +56,14 @@ func IsClosed(c <-chan struct{}) bool {
 		return true
 	default:
 		return false
+	}
+}
+
+// SkipIfExpiryOverflows skips the rest of the test if miniredis cannot keep a key
+// for d. It parses milliseconds as an int, which holds 24 days on 32-bit systems.
+func SkipIfExpiryOverflows(t *testing.T, d time.Duration) {
+	t.Helper()
+	if d.Milliseconds() > math.MaxInt {
+		t.Skipf("miniredis cannot store an expiry of %v on this architecture", d)
 	}
 }
