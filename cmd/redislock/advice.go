@@ -187,7 +187,7 @@ func (s *servers) greet() []greeting {
 		wg.Go(func() {
 			password, _ := a.url.User.Password()
 			client := redis.NewClient(&redis.Options{
-				Network: a.network(), Addr: a.String(), TLSConfig: s.tlsConfig(a), Username: a.url.User.Username(), Password: password,
+				Network: a.network(), Addr: a.String(), TLSConfig: s.tlsConfig(a, a.String()), Username: a.url.User.Username(), Password: password,
 				Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, DialTimeout: timeout, DialerRetries: 1, MaxRetries: -1,
 			})
 			defer client.Close()

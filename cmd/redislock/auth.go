@@ -58,7 +58,7 @@ func (s *servers) isUser(ctx context.Context, addresses []address, word, passwor
 	}
 	results := make(chan result, len(addresses))
 	for _, a := range addresses {
-		config := s.tlsConfig(a)
+		config := s.tlsConfig(a, a.String())
 		go func() {
 			// Try it as a password first: Redis logs rejected user names.
 			reply, err := sendRaw(ctx, timeout, a, config, "AUTH", word)

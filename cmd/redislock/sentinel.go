@@ -75,7 +75,7 @@ func (s *servers) abandonSilentSentinels(o *redis.FailoverOptions) {
 	dialer := &net.Dialer{Timeout: max(0, cmp.Or(o.DialTimeout, 2*time.Second))}
 	o.DialTimeout = 5 * max(dialer.Timeout, o.ReadTimeout)
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		config := s.tlsConfig(s.addresses[0])
+		config := s.tlsConfig(s.addresses[0], addr)
 		if config == nil {
 			return dialer.DialContext(ctx, network, addr)
 		}

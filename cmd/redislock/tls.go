@@ -45,21 +45,50 @@ func (s *servers) loadCertificates() error {
 // gets a new TLS configuration for a.
 func (s *servers) dialer(a address, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		o := &redis.Options{DialTimeout: cmp.Or(timeout, 5*time.Second), TLSConfig: s.tlsConfig(a)}
+		o := &redis.Options{DialTimeout: cmp.Or(timeout, 5*time.Second), TLSConfig: s.tlsConfig(a, addr)}
 		return redis.NewDialer(o)(ctx, network, addr)
 	}
 }
 
-// tlsConfig returns the TLS configuration for a new connection to a, or nil if
-// a does not use TLS.
-func (s *servers) tlsConfig(a address) *tls.Config {
+// tlsConfig returns the TLS configuration for a new connection to addr, which is
+// a or a node of the same deployment. It returns nil if a does not use TLS.
+func (s *servers) tlsConfig(a address, addr string) *tls.Config {
 	if !a.usesTLS() {
 		return nil
 	}
 	config := s.certificates.config()
 	config.ServerName = a.url.Hostname()
 	config.InsecureSkipVerify = a.skipsVerification()
+	if s.cluster || s.sentinel != "" {
+		// The nodes may share one certificate, or each have its own.
+		config.ServerName = s.addresses[0].url.Hostname()
+		host, _, _ := net.SplitHostPort(addr)
+		alsoAccept(config, host)
+	}
 	return config
+}
+
+// alsoAccept makes config accept a certificate for host as well as one for its
+// ServerName. crypto/tls takes only one name, so this replaces its verification.
+func alsoAccept(config *tls.Config, host string) {
+	if config.InsecureSkipVerify || host == "" || host == config.ServerName {
+		return
+	}
+	config.InsecureSkipVerify = true
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		chain := state.PeerCertificates // never empty for a client
+		opts := x509.VerifyOptions{DNSName: host, Roots: config.RootCAs, Intermediates: x509.NewCertPool()}
+		if chain[0].VerifyHostname(config.ServerName) == nil {
+			opts.DNSName = config.ServerName
+		}
+		for _, cert := range chain[1:] {
+			opts.Intermediates.AddCert(cert)
+		}
+		if _, err := chain[0].Verify(opts); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+		}
+		return nil
+	}
 }
 
 // checkTLS fails early if TLS cannot work with any of the servers. A plaintext
@@ -119,7 +148,7 @@ func (s *servers) diagnose(ctx context.Context, a address) error {
 		return nil
 	}
 
-	config := cmp.Or(s.tlsConfig(a), &tls.Config{ServerName: a.url.Hostname()})
+	config := cmp.Or(s.tlsConfig(a, a.String()), &tls.Config{ServerName: a.url.Hostname()})
 	wantsCert := false
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		wantsCert = true

@@ -24,7 +24,7 @@ import (
 
 // writeCertificate writes name.crt and name.key to dir. Without an issuer the
 // certificate is a self-signed CA.
-func writeCertificate(t *testing.T, dir, name string, issuer *tls.Certificate) *tls.Certificate {
+func writeCertificate(t *testing.T, dir, name string, issuer *tls.Certificate, changes ...func(*x509.Certificate)) *tls.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
@@ -34,9 +34,13 @@ func writeCertificate(t *testing.T, dir, name string, issuer *tls.Certificate) *
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		IsCA:        issuer == nil, BasicConstraintsValid: true,
 	}}
+	for _, change := range changes {
+		change(cert.Leaf)
+	}
 	issuer = cmp.Or(issuer, cert)
 	certDER, err := x509.CreateCertificate(rand.Reader, cert.Leaf, issuer.Leaf, key.Public(), issuer.PrivateKey)
 	require.NoError(t, err)
+	cert.Certificate = append([][]byte{certDER}, issuer.Certificate...)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	require.NoError(t, err)
 	for suffix, block := range map[string]*pem.Block{
