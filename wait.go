@@ -123,8 +123,12 @@ func (a *acquisition) attempt(ctx context.Context) (lock *Lock, err error) {
 	if err == nil && r.Acquired {
 		lock = a.lockFrom(r)
 	}
-	if err = failure.WithContextError(ctx, err); ctx.Err() != nil {
-		return lock, err
+	// An attempt that a cluster's node turned away has waited for the slot map.
+	// Its outage counts even if ctx has ended meanwhile.
+	if !a.lk.opts.clustered || !failure.IsTurnedAway(err) {
+		if err = failure.WithContextError(ctx, err); ctx.Err() != nil {
+			return lock, err
+		}
 	}
 
 	// Suppose that a quorum has lost its majority. Calls that keep trying will meet

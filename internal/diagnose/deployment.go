@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -115,9 +114,6 @@ func (d *Deployment) clusterPrimaries(ctx context.Context) ([]primary, error) {
 		if hashTag.MatchString(d.Config.Prefix) {
 			break // every name is in one slot
 		}
-	}
-	if len(all) == 0 {
-		return nil, errors.New("the cluster has no primary with slots")
 	}
 	slices.SortFunc(all, func(a, b primary) int { return cmp.Compare(a.Addr, b.Addr) })
 	return all, nil

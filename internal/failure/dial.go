@@ -39,3 +39,16 @@ func ExplainDial(err error) error {
 	}
 	return err
 }
+
+// SlotNotServed is the reply of a node that was removed from its cluster, but is
+// still running.
+const SlotNotServed = "CLUSTERDOWN Hash slot not served"
+
+// IsTurnedAway reports whether err is how a node that has left its cluster fails
+// a request at once. A proxy in front of that node hangs up on a new connection.
+func IsTurnedAway(err error) bool {
+	if err == nil || IsTimeout(err) || IsContextError(err) || MaybeDeadConn(err) {
+		return false
+	}
+	return IsDialError(err) || IsHangUp(err) || HasState(err, SlotNotServed)
+}

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,8 @@ type cluster struct {
 	suspects   map[string]time.Time // when each node last failed to reply
 	reloads    int                  // running in the background
 	lastReload time.Time
+	reloaded   chan struct{} // closed when a reload ends; nil unless one is awaited
+	freshUntil time.Time     // see endReload
 }
 
 // A route identifies the requests that share a pipeline.
@@ -43,7 +46,15 @@ func newCluster(client Client, topology Topology, replicas *replication, log Log
 }
 
 func (c *cluster) Start(ctx context.Context, r Request) *Call {
-	addr, node := c.NodeFor(r.Key())
+	addr, node, err := c.lookUp(r.Key())
+	// From go-redis 9.24, the lookup fails if the cluster has given up on the
+	// primary. The client would reload three more times for each attempt, and
+	// any of those may wait for a silent node.
+	if err != nil && !r.Background && c.isFresh() {
+		call := NewCall(ctx, r)
+		call.Finish("", failure.NotSent(err))
+		return call
+	}
 	return c.pipelineFor(route{addr, laneOf(&r, c.replicas)}, node).Start(ctx, r)
 }
 
@@ -75,22 +86,33 @@ func (c *cluster) pipelineFor(r route, node Subscriber) *pipeline {
 // NodeFor returns the primary of the key's slot. Waiters must subscribe there,
 // because PUBSUB NUMSUB counts only the subscribers of one node.
 func (c *cluster) NodeFor(key string) (addr string, on Subscriber) {
+	addr, on, _ = c.lookUp(key)
+	return addr, on
+}
+
+// lookUp is like NodeFor, but also returns the client's error.
+func (c *cluster) lookUp(key string) (addr string, on Subscriber, err error) {
 	if !c.loaded.Load() {
-		return "", nil
+		return "", nil, nil
 	}
 	// This runs in timers and under mutexes, where a panic must not escape.
 	failure.Recover(func() {
-		if primary, err := c.topology.MasterForKey(context.Background(), key); err == nil {
+		var primary *redis.Client
+		if primary, err = c.topology.MasterForKey(context.Background(), key); err == nil {
 			addr, on = primary.Options().Addr, primary
 		}
 	}, c.logPanic)
-	return addr, on
+	return addr, on, err
 }
 
 func (c *cluster) PoolShortage(key string) string {
 	_, primary := c.NodeFor(key)
 	return shortageOf(primary)
 }
+
+// errNoPrimaries is the result of asking a node that was removed from its cluster.
+// It counts as transient, since the next attempt may ask another node.
+var errNoPrimaries = errors.New("the cluster has no primary with slots")
 
 // Primaries reloads the topology and returns its primaries.
 func (c *cluster) Primaries(ctx context.Context) (all []Processor, err error) {
@@ -101,6 +123,9 @@ func (c *cluster) Primaries(ctx context.Context) (all []Processor, err error) {
 		all = append(all, primary)
 		return nil
 	})
+	if err == nil && len(all) == 0 {
+		return nil, errNoPrimaries
+	}
 	return all, err
 }
 

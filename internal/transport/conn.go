@@ -24,6 +24,7 @@ func (conn Conn) Send(ctx context.Context, r Request) (*Call, string, error) {
 		return conn.SendTimed(ctx, r)
 	}
 	c := conn.Do(ctx, r)
+	conn.awaitTopology(ctx, c.Err)
 	return c, c.Reply, conn.callerError(ctx, c.Err, c, c.Sent)
 }
 
@@ -38,12 +39,22 @@ func (conn Conn) SendTimed(ctx context.Context, r Request) (*Call, string, error
 	case <-bounded.Done():
 	}
 	if !c.InFlight() { // a reply counts even if ctx has ended too
+		conn.awaitTopology(bounded, c.Err)
 		return c, c.Reply, conn.callerError(ctx, c.Err, c, began)
 	}
 	if ctx.Err() == nil { // only the request's own timeout suggests a failover
 		conn.RefreshTopology(r.Key())
 	}
 	return c, "", conn.callerError(ctx, bounded.Err(), c, began)
+}
+
+// awaitTopology delays an error that an outdated topology may have caused, so that
+// the retry finds the new primary. The caller waits rather than the sender, which
+// would hold up other requests, and lose err if ctx ended.
+func (conn Conn) awaitTopology(ctx context.Context, err error) {
+	if c, ok := conn.Engine.(*cluster); ok && failure.IsTurnedAway(err) {
+		c.awaitReload(ctx)
+	}
 }
 
 // callerError converts a context error to a timeout, unless it was the caller's

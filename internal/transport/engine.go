@@ -38,8 +38,8 @@ type Engine interface {
 	// PoolShortage describes the connection pool of the server that owns key if
 	// it is exhausted, and returns "" otherwise.
 	PoolShortage(key string) string
-	// Primaries returns the servers that share the keyspace. It may block past
-	// the end of ctx.
+	// Primaries returns the servers that share the keyspace: at least one, or an
+	// error. It may block past the end of ctx.
 	Primaries(ctx context.Context) ([]Processor, error)
 }
 

@@ -28,6 +28,11 @@ const (
 	// maxReloads limits concurrent reloads. One that picks a silent node which
 	// is not a suspect blocks until the client's read timeout.
 	maxReloads = 10
+	// reloadInterval is the least time between the starts of two reloads.
+	reloadInterval = stallInterval / 2
+	// reloadWait is how long a failed attempt waits for a reload. The attempts of
+	// a call for a dead shard must still be over in about a second.
+	reloadWait = 250 * time.Millisecond
 )
 
 // observe refreshes the topology if a round trip ended in an outage. Only a
@@ -40,6 +45,8 @@ func (c *cluster) observe(batch []*Call, cmds []NoRetryCmd) {
 			continue
 		case !failure.IsOutage(err): // may be the reply to CLUSTER SLOTS
 			continue
+		case failure.HasState(err, failure.SlotNotServed): // ReloadState cannot be awaited
+			c.startReload()
 		case failure.IsServerReply(err) || call.Finished(): // the key's node is not at fault
 			c.RefreshTopology("")
 		default:
@@ -90,19 +97,55 @@ func (c *cluster) hasSuspects() bool {
 func (c *cluster) startReload() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.reloads == maxReloads || time.Since(c.lastReload) < stallInterval/2 {
+	if c.reloads == maxReloads || time.Since(c.lastReload) < reloadInterval || time.Now().Before(c.freshUntil) {
 		return
 	}
 	c.reloads++
 	c.lastReload = time.Now()
 	go func() {
-		defer func() {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.reloads--
-		}()
+		defer c.endReload()
 		failure.Recover(c.reload, c.logPanic)
 	}()
+}
+
+// endReload wakes the callers that wait for a reload. The topology then counts as
+// fresh for a moment, so that their retries do not load it again.
+func (c *cluster) endReload() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reloads--
+	if c.reloaded != nil {
+		close(c.reloaded)
+		c.reloaded = nil
+		c.freshUntil = time.Now().Add(reloadInterval)
+	}
+}
+
+func (c *cluster) isFresh() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Now().Before(c.freshUntil)
+}
+
+// awaitReload waits briefly for a running reload, or until ctx ends.
+//
+// A quiet process learns of a failover when the old primary turns it away. The
+// reload then needs a new connection, which takes longer than all the retries.
+func (c *cluster) awaitReload(ctx context.Context) {
+	c.mu.Lock()
+	if c.reloads > 0 && c.reloaded == nil {
+		c.reloaded = make(chan struct{})
+	}
+	reloaded := c.reloaded
+	c.mu.Unlock()
+	if reloaded == nil {
+		return
+	}
+	select {
+	case <-reloaded:
+	case <-time.After(reloadWait):
+	case <-ctx.Done():
+	}
 }
 
 // reload loads the topology from a node that is not a suspect. ReloadState
