@@ -78,3 +78,34 @@ func TestCallBehindOwnLockerWaitsInOutageUntilItsLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestCallBehindOwnHolderWaitsForItsLimit(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		locker := patientLocker(r)
+		lock, err := locker.Acquire(t.Context(), "a", time.Hour)
+		require.NoError(t, err)
+		defer lock.Detach()
+		r.Net.Down()
+		start := time.Now()
+		_, err = locker.Acquire(t.Context(), "a", time.Hour, redislock.WithWait(time.Minute))
+		require.Error(t, err)
+		require.WithinDuration(t, start.Add(time.Minute), time.Now(), time.Second)
+	})
+}
+
+func TestReleaseDuringRestartMustBeRepeated(t *testing.T) {
+	fakeredis.Run(t, func(t *testing.T, r *fakeredis.Redis) {
+		locker := patientLocker(r)
+		lock, err := locker.Acquire(t.Context(), "plain", 30*time.Second)
+		require.NoError(t, err)
+		_ = packOrder(t.Context(), locker, "42", func(ctx context.Context) error {
+			downFor(r, 3*time.Second)
+			require.Error(t, lock.Release(ctx))
+			return nil
+		})
+		time.Sleep(10 * time.Second)
+		require.Equal(t, []string{lock.Key()}, r.LockKeys(), "only WithLock keeps trying")
+		require.NoError(t, lock.Release(t.Context()))
+		require.Empty(t, r.LockKeys())
+	})
+}
