@@ -93,8 +93,6 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 	case reply.Revoked:
 		l.freeRevoked(ctx, l.endRevoked())
 		return true, errRevoked
-	case reply.Floor > 0:
-		l.term.SetFloor(reply.Floor)
 	}
 	if ended := l.checkHeld(); ended != nil {
 		return true, ended // a handle never comes back, whatever Redis did
@@ -106,6 +104,6 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 		l.lose(errGone)
 		return true, ErrNotHeld
 	}
-	l.term.Extended(reply.Sent, ttl)
+	l.term.Extended(reply.Sent, ttl, reply.Floor)
 	return true, l.checkHeld() // it may have ended since the check above
 }

@@ -180,10 +180,8 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 	case !reply.Held:
 		l.lose(errGone)
 		return
-	case reply.Floor > 0:
-		l.term.SetFloor(reply.Floor)
 	}
-	l.term.Renewed(r.lease, reply.Sent, w.causeOf(r, err))
+	l.term.Renewed(r.lease, reply.Sent, reply.Floor, w.causeOf(r, err))
 	if l.observed != nil {
 		l.observed.renewed(l.term.Remaining(), err)
 	}

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -177,13 +178,6 @@ func (t *Term) MayBeCutTo(ttl time.Duration) {
 	t.floor = t.trusted(ttl)
 }
 
-// SetFloor overwrites the limit recorded by MayBeCutTo. Zero means no limit.
-func (t *Term) SetFloor(floor time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.floor = floor
-}
-
 // Advance ages the lease as if d had elapsed.
 func (t *Term) Advance(d time.Duration) {
 	t.mu.Lock()
@@ -196,17 +190,20 @@ func (t *Term) Advance(d time.Duration) {
 // Extended records that an extension sent at the given time set the lease to
 // ttl. It does nothing if the term has ended.
 //
+// A nonzero floor replaces the limit recorded by MayBeCutTo. It comes with the lease
+// because it holds only for the servers that have confirmed this request.
+//
 // If a renewal sent after the extension is already confirmed and expires later,
 // its expiry is kept. That renewal requested at most ttl, so the server keeps
 // the later expiry whichever request it executes first.
-func (t *Term) Extended(sent time.Time, ttl time.Duration) {
+func (t *Term) Extended(sent time.Time, ttl, floor time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Err() != nil {
 		return
 	}
 	t.epoch++
-	t.renewErr = nil
+	t.renewErr, t.floor = nil, cmp.Or(floor, t.floor)
 	last, setback, renewed := t.lease, t.setback, t.confirmed.After(sent)
 	t.confirm(sent, ttl)
 	if renewed && last.until.After(t.lease.until) {
@@ -232,8 +229,8 @@ func (t *Term) BeginRenewal() Renewal {
 // Renewed records the result of the renewal r, sent at the given time; a nil
 // err means success. A renewal that overlaps an extension is ignored, because
 // the server may have executed the two in either order. Of overlapping
-// renewals, the first to succeed counts.
-func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
+// renewals, the first to succeed counts. The floor is as in [Term.Extended].
+func (t *Term) Renewed(r Renewal, sent time.Time, floor time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Err() != nil || r.epoch != t.epoch {
@@ -244,6 +241,7 @@ func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 		return
 	}
 	t.epoch++
+	t.floor = cmp.Or(floor, t.floor)
 	t.confirm(sent, r.TTL)
 	t.resetTimer()
 }

@@ -97,7 +97,7 @@ func TestExtensions(t *testing.T) {
 		term := start(t, new(Clocks), time.Minute)
 		remaining := func() time.Duration { return term.Remaining().Round(time.Second) }
 
-		term.Extended(time.Now(), 10*time.Minute)
+		term.Extended(time.Now(), 10*time.Minute, 0)
 		require.Equal(t, 594*time.Second, remaining())
 		term.Shorten(5 * time.Minute)
 		require.Equal(t, 297*time.Second, remaining(), "the cap applies before the request is sent")
@@ -107,11 +107,10 @@ func TestExtensions(t *testing.T) {
 
 		term.MayBeCutTo(2 * time.Minute)
 		term.MayBeCutTo(3 * time.Minute)
-		term.Extended(time.Now(), 10*time.Minute)
+		term.Extended(time.Now(), 10*time.Minute, 0)
 		require.Equal(t, 119*time.Second, remaining(), "an earlier extension may still execute")
 		require.Equal(t, 10*time.Minute, term.TTL())
-		term.SetFloor(4 * time.Minute)
-		term.Extended(time.Now(), 10*time.Minute)
+		term.Extended(time.Now(), 10*time.Minute, 4*time.Minute)
 		require.Equal(t, 238*time.Second, remaining())
 
 		time.Sleep(237 * time.Second)
@@ -119,12 +118,12 @@ func TestExtensions(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		require.True(t, hasEnded(term))
 		until := term.Until()
-		term.Extended(time.Now(), time.Hour)
+		term.Extended(time.Now(), time.Hour, 0)
 		require.Equal(t, until, term.Until())
 	})
 }
 
-// A late reply can raise the floor after the lease was capped. Renewals must
+// A late reply can bring a higher floor after the lease was capped. Renewals must
 // still be scheduled for the capped lease.
 func TestConfirmedIgnoresRaisedFloor(t *testing.T) {
 	term := start(t, new(Clocks), time.Minute)
@@ -132,13 +131,13 @@ func TestConfirmedIgnoresRaisedFloor(t *testing.T) {
 		_, d, _ := term.Confirmed()
 		return d
 	}
-	term.SetFloor(time.Minute)
-	term.Extended(time.Now(), 10*time.Minute)
-	term.SetFloor(time.Hour)
+	late := term.BeginRenewal()
+	term.Extended(time.Now(), 10*time.Minute, time.Minute)
+	term.Renewed(late, time.Now(), time.Hour, nil)
 	require.Equal(t, time.Minute, trusted())
 	term.Shorten(30 * time.Second)
 	require.Equal(t, 30*time.Second, trusted())
-	term.Extended(time.Now(), 10*time.Minute)
+	term.Extended(time.Now(), 10*time.Minute, time.Hour)
 	require.Equal(t, 10*time.Minute, trusted())
 }
 
@@ -163,29 +162,29 @@ func TestRenewals(t *testing.T) {
 		r := term.BeginRenewal()
 		require.Equal(t, time.Minute, r.TTL)
 		require.Equal(t, 50*time.Second-Margin(time.Minute), r.Remaining)
-		term.Renewed(r, time.Now(), renewErr)
+		term.Renewed(r, time.Now(), 0, renewErr)
 		sent, trusted, err := term.Confirmed()
 		require.Equal(t, 10*time.Second, time.Since(sent))
 		require.Equal(t, time.Minute, trusted)
 		require.Equal(t, renewErr, err)
 
-		term.Renewed(term.BeginRenewal(), time.Now(), nil)
+		term.Renewed(term.BeginRenewal(), time.Now(), 0, nil)
 		sent, _, err = term.Confirmed()
 		require.Zero(t, time.Since(sent))
 		require.NoError(t, err)
 
 		r = term.BeginRenewal()
 		term.Shorten(2 * time.Second)
-		term.Renewed(r, time.Now(), nil)
+		term.Renewed(r, time.Now(), 0, nil)
 		require.Less(t, term.Remaining(), 2*time.Second, "the two may be executed in either order")
-		term.Renewed(r, time.Now(), renewErr)
+		term.Renewed(r, time.Now(), 0, renewErr)
 		_, _, err = term.Confirmed()
 		require.NoError(t, err, "a superseded renewal must be ignored")
 
 		term.Shorten(time.Hour)
 		r = term.BeginRenewal()
-		term.Extended(time.Now(), time.Hour)
-		term.Renewed(r, time.Now(), nil)
+		term.Extended(time.Now(), time.Hour, 0)
+		term.Renewed(r, time.Now(), 0, nil)
 		require.Equal(t, time.Hour, term.TTL(), "an extension that ends meanwhile sets the TTL for later renewals")
 		require.Equal(t, time.Hour-Margin(time.Hour), term.Remaining())
 	})
@@ -195,8 +194,8 @@ func TestRenewals(t *testing.T) {
 func TestSupersededRenewalStaysIgnored(t *testing.T) {
 	events := map[string]func(*Term){
 		"shortened": func(term *Term) { term.Shorten(time.Minute) },
-		"extended":  func(term *Term) { term.Extended(time.Now(), time.Minute) },
-		"renewed":   func(term *Term) { term.Renewed(term.BeginRenewal(), time.Now(), nil) },
+		"extended":  func(term *Term) { term.Extended(time.Now(), time.Minute, 0) },
+		"renewed":   func(term *Term) { term.Renewed(term.BeginRenewal(), time.Now(), 0, nil) },
 	}
 	for first := range events {
 		for second := range events {
@@ -205,7 +204,7 @@ func TestSupersededRenewalStaysIgnored(t *testing.T) {
 			events[first](term)
 			events[second](term)
 			until := term.Until()
-			term.Renewed(r, time.Now().Add(time.Second), nil)
+			term.Renewed(r, time.Now().Add(time.Second), 0, nil)
 			require.Equal(t, until, term.Until(), "%s, then %s", first, second)
 		}
 	}
@@ -220,8 +219,8 @@ func TestSlowExtensionKeepsOnlyALaterRenewal(t *testing.T) {
 			term, sent := start(t, new(Clocks), time.Minute), time.Now()
 			require.False(t, term.Shorten(ttl))
 			time.Sleep(time.Second)
-			term.Renewed(term.BeginRenewal(), time.Now(), nil)
-			term.Extended(sent, ttl)
+			term.Renewed(term.BeginRenewal(), time.Now(), 0, nil)
+			term.Extended(sent, ttl, 0)
 			require.Equal(t, want, term.Remaining(), ttl)
 		}
 	})
@@ -317,7 +316,7 @@ func TestSuspensionAfterSetback(t *testing.T) {
 			machine.Suspend(-time.Hour)
 			clocks.tick()
 			if renewed {
-				term.Renewed(term.BeginRenewal(), machine.Now(), nil)
+				term.Renewed(term.BeginRenewal(), machine.Now(), 0, nil)
 			} else {
 				begin()
 			}
