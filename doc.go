@@ -49,6 +49,9 @@
 // [WithStrictReplicas] and [NewQuorum] prevent that, under the conditions that
 // they state.
 //
+// A delayed request can shorten a lease that another handle has resumed with the
+// same token; see [Lock.Detach].
+//
 // [Locker.Check] reports some risky settings, but it does not see clocks.
 //
 // Locks are not reentrant. Pass the [Lock] down instead.
