@@ -282,6 +282,7 @@ func (s *setAcquisition) try(ctx context.Context, batch []int) (refused []int, e
 		case overtime && ctx.Err() != nil && s.refusal != nil:
 			err = s.refusal // report contention, not an outage
 		case err != nil, s.outlasts(e.err):
+			inOutage = inOutage || failure.IsRedirect(e.err) // it may lead to a dead primary
 		case e.failedAt.Sub(s.start) < s.opts.outageWait && failure.IsTransient(e.err):
 			inOutage = true // the wait for the name gets the rest of that time
 		default:

@@ -89,7 +89,8 @@ func (q *Queue) endAttempt(w *Waiter, r protocol.AcquireReply, err error, now ti
 	w.asked, w.admitted = time.Time{}, w.admitted && err == nil && r.Acquired
 	q.streak.record(w, r)
 	if err != nil {
-		q.contended = q.contended || r.Opposed || failure.IsMoving(err)
+		// A redirect may also lead to a dead primary; see outlasts.
+		q.contended = q.contended || r.Opposed || failure.IsMoving(err) && !failure.IsRedirect(err)
 		return q.attemptFailed(w, err, now)
 	}
 	w.unbatched, w.pool = false, retry.DeadConns{}

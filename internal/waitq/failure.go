@@ -76,9 +76,10 @@ func (q *Queue) givesUp(w *Waiter, err error, now time.Time) bool {
 	return !w.outlasts(err, now) && (tries >= retry.MaxAttempts || !Retryable(err))
 }
 
-// outlasts reports whether w's OutageWait covers err.
+// outlasts reports whether w keeps trying after err, although its queue has had no
+// reply. It does while it is redirected, and within its OutageWait.
 func (w *Waiter) outlasts(err error, now time.Time) bool {
-	return now.Sub(w.joined) < w.OutageWait && failure.IsTransient(err)
+	return failure.IsMoving(err) || now.Sub(w.joined) < w.OutageWait && failure.IsTransient(err)
 }
 
 // bypassHead keeps a head whose requests fail repeatedly from blocking the

@@ -177,6 +177,40 @@ func TestWaitThatEndsOnDeadShardReportsOutage(t *testing.T) {
 	})
 }
 
+// A client whose map lacks a dead primary's slots asks another node, and is sent back.
+func TestRedirectsKeepCallWaitingOnlyWhileTheyLast(t *testing.T) {
+	const redirecting = 5 * time.Second
+	redirect := func(h *quietHost, then func()) {
+		h.old.FailWith(func(string) string { return "MOVED 15495 " + oldAddr })
+		time.AfterFunc(redirecting, then)
+	}
+	for _, name := range []string{"WithLock", "WithLocks", "Once"} {
+		call := firstCalls[name]
+		withQuietHost(t, name+" on a dead shard", 0, func(t *testing.T, h *quietHost) {
+			redirect(h, h.old.Net.Down)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			start := time.Now()
+			require.ErrorContains(t, call(ctx, h.lk, "{a}"), "refused")
+			assert.Less(t, time.Since(start), redirecting+2*time.Second)
+		})
+		withQuietHost(t, name+" on a moving slot", 0, func(t *testing.T, h *quietHost) {
+			redirect(h, func() { h.old.FailWith(nil) })
+			var callers sync.WaitGroup
+			callers.Go(func() {
+				_, err := h.lk.Acquire(t.Context(), "{a}", time.Minute, redislock.WithWait(time.Second))
+				assert.ErrorContains(t, err, "MOVED")
+				assert.NotErrorIs(t, err, redislock.ErrNotAcquired)
+			})
+			synctest.Wait() // so that the patient calls queue behind it
+			for range 2 {
+				callers.Go(func() { assert.NoError(t, call(t.Context(), h.lk, "{a}")) })
+			}
+			callers.Wait()
+		})
+	}
+}
+
 func TestDeadShardDelaysNoOther(t *testing.T) {
 	withQuietHost(t, "calls and renewals", 5*time.Second, func(t *testing.T, h *quietHost) {
 		call := firstCalls["WithLock"]
