@@ -85,7 +85,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 // attemptExtend sends one request and applies its outcome. decided is false if
 // the request failed and the lock is still held.
 func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched bool) (decided bool, err error) {
-	reply, err := l.claim.Extend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched})
+	reply, err := l.claim.Extend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Until: l.term.Until()})
 	switch {
 	case failure.MaybeLate(err):
 		l.term.MayBeCutTo(ttl)

@@ -89,6 +89,7 @@ type ExtendAttempt struct {
 	From      string        // with Adopt, the token to take the lock over from, or empty
 	Unbatched bool          // use a round trip of its own
 	Limit     time.Duration // if positive, caps the reply timeout
+	Until     time.Time     // without Grow, when the holder's present lease ends, or zero
 }
 
 // A ReleaseAttempt describes one request to release a lock.

@@ -62,8 +62,12 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		return reply, nil
 	case !r.won():
 		return reply, undecided(ctx, r.round)
-	case !a.Grow: // one more vote may give the caller the whole lease
-		r.waitUntil(op.wait, func() bool { return r.leaseFloor() >= a.TTL || r.onlySuspectsLeft() })
+	case !a.Grow:
+		// One more vote may give the caller the whole new lease. But its present
+		// lease must not end meanwhile.
+		wait, cancel := context.WithTimeout(op.wait, time.Until(a.Until)/2)
+		r.waitUntil(wait, func() bool { return r.leaseFloor() >= a.TTL || r.onlySuspectsLeft() })
+		cancel()
 	}
 
 	c.mu.Lock()
@@ -71,7 +75,7 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		c.Metadata, c.Keys.Shared = r.held.Metadata, r.held.Shared
 	}
 	behind := false
-	if c.fence == 0 && a.From == "" { // an adopted lock's fence is at most the greatest record
+	if c.fence == 0 && a.From == "" { // Resume adopts the greatest record; see Leases in doc.go
 		c.fence = c.fenceOf(r.ballot)
 		behind = slices.Min(slices.Collect(maps.Values(r.fences))) < c.fence
 	}

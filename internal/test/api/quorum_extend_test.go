@@ -241,3 +241,20 @@ func TestQuorumExtendAllowsForExtendThatItOvertook(t *testing.T) {
 		})
 	}
 }
+
+// Node 0 may yet run the short Extend, so only node 2 could confirm the long lease.
+func TestQuorumExtendAwaitsNoFurtherVotePastItsLease(t *testing.T) {
+	for name, rtt := range map[string]time.Duration{"third node slow": 400 * time.Millisecond, "third node silent": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			forWriterAndReader(t, func(t *testing.T, q *fakeQuorum, mode redislock.AcquireOption) {
+				lock := q.acquire("a", 2*time.Second, mode)
+				q.nodes[0].Net.Delay(opExtend)
+				require.NoError(t, lock.Extend(t.Context(), 2*time.Second))
+				time.Sleep(time.Until(lock.Until()) - 300*time.Millisecond)
+				q.nodes[2].SetRTT(rtt)
+				require.NoError(t, lock.Extend(t.Context(), time.Minute))
+				require.Greater(t, time.Until(lock.Until()), time.Second)
+			})
+		})
+	}
+}
