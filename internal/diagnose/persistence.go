@@ -3,6 +3,8 @@ package diagnose
 import (
 	"context"
 	"regexp"
+
+	"github.com/redislock/redislock/internal/transport"
 )
 
 // rewriteDone is how INFO shows that a new append-only file is complete. The
@@ -58,28 +60,33 @@ func (c *check) checkSync(ctx context.Context) {
 var replaysAsDefaultUser = regexp.MustCompile(`^(7|8\.[0-5])\.`)
 
 // checkReplay reports a server that would skip writes when it loads its
-// append-only file. That takes no crash, so it concerns every deployment. As in
-// checkSync, an error is no finding.
+// append-only file. A clean restart is enough for that, so it concerns every
+// deployment. As in checkSync, an error is no finding.
 func (c *check) checkReplay(ctx context.Context) {
 	if c.info["aof_enabled"] != "1" || !replaysAsDefaultUser.MatchString(c.info["redis_version"]) {
 		return
 	}
 	// An ACL needs one pattern for the lock's key, and one for all the others.
 	lock, other := c.keys.Lock, c.keys.TickRecord()
-	for _, write := range [][]any{
+	replayed := [][]any{
 		{"set", lock, 0}, {"del", lock},
 		{"pexpireat", lock, 0}, // how the file records PEXPIRE
 		{"zadd", other, 0, 0}, {"zrem", other, 0}, {"zpopmin", other},
 		{"hset", other, 0, 0}, {"hdel", other, 0},
-	} {
-		reply, err := c.do(ctx, c.direct, append([]any{"acl", "dryrun", "default"}, write...)...)
+	}
+	// Valkey also checks SELECT, and would put the locks into database 0.
+	if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.DB != 0 && c.info["valkey_version"] != "" {
+		replayed = append(replayed, []any{"select", d.Options.DB})
+	}
+	for _, command := range replayed {
+		reply, err := c.do(ctx, c.direct, append([]any{"acl", "dryrun", "default"}, command...)...)
 		if err != nil {
 			return
 		}
 		if reply != "OK" {
-			c.report(codePersistence, "the server replays its append-only file as the default user, who lacks +%s for the keys of locks, "+
+			c.report(codePersistence, "the server replays its append-only file as the default user, who is denied %q for locks, "+
 				"so a lock can have two holders after a restart; once nothing logs in as that user, "+
-				"run ACL SETUSER default off ~* &* +@all, and put those rules into redis.conf or the aclfile", write[0])
+				"run ACL SETUSER default off ~* &* +@all, and replace that user's rules in redis.conf or the aclfile", command[0])
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -70,6 +71,23 @@ func TestServerCheckReportsLocksThatRestartWouldDrop(t *testing.T) {
 				requireNoFindings(t, lk)
 			}
 		})
+	}
+}
+
+// Without SELECT, some servers replay every write into database 0.
+func TestServerCheckReportsLocksThatRestartWouldMove(t *testing.T) {
+	t.Parallel()
+	server := redisserver.Start(t, redisserver.WithPersistence(), redisserver.WithDefaultUser("off ~* +@write"))
+	otherDB := func(o *redis.Options) { o.DB = 1 }
+	hold(t, redislock.New(server.Client(t, otherDB)), "a", time.Hour).Detach()
+	server.Kill()
+	server.Restart()
+
+	client := server.Client(t, otherDB)
+	if lk := redislock.New(client); client.Exists(t.Context(), keyOf("a")).Val() == 1 {
+		requireNoFindings(t, lk)
+	} else {
+		assert.Contains(t, soleFinding(t, lk, "persistence").Message, `"select"`)
 	}
 }
 
