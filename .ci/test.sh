@@ -162,4 +162,13 @@ step_simulation() {
 
 step_faults() {
 	go run ./internal/test/simulation/simulate -faults
+	go run ./internal/test/simulation/simulate -search -faults
+}
+
+step_schedules() {
+	REDISLOCK_SIMULATION=1m go test -v -run='^TestSomeSchedules$' ./internal/test/simulation
+}
+
+step_search() {
+	go run ./internal/test/simulation/simulate -search -jobs "$(nproc)"
 }

@@ -183,7 +183,7 @@ func (r *runner) run(binary string, tags string) result {
 }
 
 func (r *result) add(one result) {
-	r.Worlds++
+	r.Worlds += max(one.Worlds, 1) // the search plays one for each schedule
 	r.Simulated += one.Simulated
 	r.Acquisitions += one.Acquisitions
 	for kind, n := range one.Faults {
