@@ -115,7 +115,7 @@ func New(client Client, opts ...Option) *Locker {
 //     A slow majority gets as long as one server would; see [WithNodeTimeout].
 //     A server that stays silent is skipped, except for frequent probes.
 //     If it keeps failing, the Locker warns and emits [EventServerFailing].
-//   - Acquiring and Resume take two round trips, to record the fence on a
+//   - Acquiring and Resume take up to two round trips, to record the fence on a
 //     majority. Other requests take one, and a handoff to a waiter three.
 //   - If simultaneous TryAcquire calls split the votes, they vote again, so that
 //     one of them wins.

@@ -190,8 +190,8 @@ func (t *Term) Advance(d time.Duration) {
 // Extended records that an extension sent at the given time set the lease to
 // ttl. It does nothing if the term has ended.
 //
-// A nonzero floor replaces the limit recorded by MayBeCutTo. It comes with the lease
-// because it holds only for the servers that have confirmed this request.
+// A nonzero floor replaces the limit recorded by MayBeCutTo. It is set together with
+// the lease, because it holds only for the servers that confirmed this request.
 //
 // If a renewal sent after the extension is already confirmed and expires later,
 // its expiry is kept. That renewal requested at most ttl, so the server keeps

@@ -40,17 +40,18 @@
 //
 // # Leases
 //
-// A token wins nodes B and C, while its handback to A is on its way. An extension
-// then finds the token on A and B. If the handback could still free A, the new
-// lease would be left on B alone. So every lease follows one rule: a node counts
-// only if it has set that lease, and its record is above every bound. For a reader,
-// that is its own record among the holders.
+// Suppose that a token wins nodes B and C, while its handback to A is on its way.
+// An extension then finds the token on A and B. If the handback could still free A,
+// the new lease would be left on B alone. So every lease follows one rule: a node
+// counts only if it has set that lease, and its record is above every bound. For a
+// reader, that is its own record among the holders.
 //
 //   - An acquisition raises the records of its voters to F; see commit.
 //   - Extend and renewals carry F, and the script that sets the lease raises the
 //     record too.
-//   - Resume knows neither F nor the bounds. But any majority has a record of at
-//     least F, so Resume adopts the greatest. If a voter has less, a renewal follows.
+//   - Resume knows neither F nor the bounds. But every majority includes a node
+//     whose record is at least F, so Resume adopts the greatest. If a voter's record
+//     is lower, a renewal raises it.
 //
 // A late Extend can shorten a lease too. A holder therefore trusts no more than a
 // majority would keep in that case; see leaseFloor.
