@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"regexp"
+	"strings"
 
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -74,8 +75,8 @@ func (c *check) checkReplay(ctx context.Context) {
 		{"zadd", other, 0, 0}, {"zrem", other, 0}, {"zpopmin", other},
 		{"hset", other, 0, 0}, {"hdel", other, 0},
 	}
-	// Valkey also checks SELECT, and would put the locks into database 0.
-	if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.DB != 0 && c.info["valkey_version"] != "" {
+	// After 7.0, servers also check SELECT, and would put the locks into database 0.
+	if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.DB != 0 && !strings.HasPrefix(c.info["redis_version"], "7.0.") {
 		replayed = append(replayed, []any{"select", d.Options.DB})
 	}
 	for _, command := range replayed {
