@@ -147,7 +147,9 @@ func (s *stage) play(sc scene) {
 	for _, h := range s.working() {
 		_ = s.release(h)
 	}
-	time.Sleep(time.Until(s.keptUntil))
+	// A release may have missed a server. P would poll until that lease ends, which
+	// is slow to simulate, or give up without a fence.
+	time.Sleep(s.longestLease())
 	s.acquire(s.p, request{})
 	time.Sleep(time.Millisecond) // for the held request
 }

@@ -32,11 +32,11 @@ var (
 )
 
 func newStage(ctx context.Context, v variant, d *director, beat *heartbeat) *stage {
-	// P never reaches A, whose clock is ahead. Its last fence is therefore too small
-	// unless Q has recorded its own on a majority.
+	// P never reaches A, whose clock is ahead by more than a scene lasts. Its last fence
+	// is therefore too small unless Q has recorded its own on a majority.
 	p := plan{
 		Deployment: quorum, Names: 1, Processes: make([]processPlan, 3),
-		Clocks: []clockPlan{{2 * time.Minute, 1}, {0, 1}, {time.Minute, 1}}[:v.servers],
+		Clocks: []clockPlan{{3 * time.Minute, 1}, {0, 1}, {time.Minute, 1}}[:v.servers],
 	}
 	if v.servers == 1 {
 		p.Deployment = single
@@ -102,6 +102,18 @@ func (s *stage) expectMinHold(h *hold) {
 		}
 	}
 	s.kept, s.keptUntil = h.lock.Token(), time.Now().Add(h.minHold-age)
+}
+
+// longestLease returns how long it takes until every server is free.
+func (s *stage) longestLease() (left time.Duration) {
+	s.checker.mu.Lock()
+	defer s.checker.mu.Unlock()
+	for _, n := range s.checker.record(stageName).nodes {
+		for _, g := range n.live() {
+			left = max(left, g.until.Sub(n.clock.now()))
+		}
+	}
+	return left
 }
 
 // did ends a step of the scene.
