@@ -52,7 +52,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	r := runner{dir: dir, seed: *seed, worlds: *worlds, limit: *limit, jobs: *jobs, runs: *runs, all: *all && !*findFaults, search: *search}
+	r := runner{dir: dir, seed: *seed, worlds: *worlds, limit: *limit, jobs: *jobs, runs: *runs, all: *all && !*findFaults, search: *search, progress: *search && !*findFaults}
 	if *findFaults {
 		err = r.findFaults(*only)
 	} else {
@@ -71,6 +71,7 @@ type runner struct {
 	runs         int  // of each world
 	all          bool // continue after a failure
 	search       bool // a seed stands for all schedules of one variant of a scene
+	progress     bool // print the result of each seed
 }
 
 // check runs the worlds and returns the first failure.
@@ -164,12 +165,17 @@ func (r *runner) run(binary string, tags string) result {
 				if done {
 					return
 				}
+				started := time.Now()
 				one := r.repeatWorld(binary, seed, tags)
+				one.took = time.Since(started)
 				if one.Worlds == 0 && one.failure == "" { // past the last variant
 					return
 				}
 				mu.Lock()
 				all.add(one)
+				if r.progress {
+					fmt.Printf("seed %d: %s\n", seed, one)
+				}
 				if r.all && one.failure != "" {
 					fmt.Printf("seed %d fails:\n%s\n\n", seed, one.failure)
 				}
