@@ -55,9 +55,9 @@ step_test32() {
 	GOARCH=386 step_test
 }
 
-# The API suite runs in the background. It uses virtual time, so only this timeout
-# limits a slow run. The extra steps can leave it little processor time.
-readonly API_TIMEOUT=45m
+# The API suite uses virtual time, so only this timeout limits a slow run. With the
+# race detector, it needs over 20 minutes of one core, which other steps share.
+readonly API_TIMEOUT=90m
 
 step_api() {
 	REDISLOCK_LONG_TESTS=1 go test -timeout="$API_TIMEOUT" ./internal/test/api
@@ -147,7 +147,7 @@ step_newest() {
 	retry go version
 	use_race_detector
 	use_newest_go_redis
-	unit_packages | xargs go test ./internal/test/api ./internal/test/integration
+	unit_packages | xargs go test -timeout="$API_TIMEOUT" ./internal/test/api ./internal/test/integration
 }
 
 step_failover() {
