@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// stopGrace is the time between SIGTERM and SIGKILL.
+// stopGrace is how long a process has to exit after a signal.
 const stopGrace = 3 * time.Second
 
 // A process is a child process. Its methods are safe for concurrent use and do
@@ -76,14 +76,28 @@ func (p *process) running() bool {
 
 // stop sends SIGTERM, then SIGKILL after stopGrace.
 func (p *process) stop() {
-	p.signal(syscall.SIGTERM)
-	p.resume() // a paused process sees SIGTERM only once it runs again
-	grace := time.NewTimer(stopGrace)
-	defer grace.Stop()
+	if !p.exitsOn(syscall.SIGTERM) {
+		p.kill()
+	}
+}
+
+// stopOrAbort is like stop, but tries SIGABRT before SIGKILL. A server that hangs
+// then logs its stack.
+func (p *process) stopOrAbort() {
+	if !p.exitsOn(syscall.SIGTERM) && !p.exitsOn(syscall.SIGABRT) {
+		p.kill()
+	}
+}
+
+// exitsOn sends sig, and reports whether the process exits within stopGrace.
+func (p *process) exitsOn(sig os.Signal) bool {
+	p.signal(sig)
+	p.resume() // a paused process sees the signal only once it runs again
 	select {
 	case <-p.exited:
-	case <-grace.C:
-		p.kill()
+		return true
+	case <-time.After(stopGrace):
+		return false
 	}
 }
 

@@ -148,7 +148,11 @@ func inParallel(servers []*Server, f func(*Server) error) error {
 
 func cleanup(servers []*Server) {
 	_ = inParallel(servers, func(s *Server) error {
-		if p := s.current(); p != nil {
+		switch p := s.current(); {
+		case p == nil:
+		case s.t.Failed():
+			p.stopOrAbort()
+		default:
 			p.stop()
 		}
 		releasePort(s.port)

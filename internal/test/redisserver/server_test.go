@@ -1,6 +1,7 @@
 package redisserver
 
 import (
+	"bytes"
 	"net"
 	"testing"
 
@@ -34,6 +35,18 @@ func TestKillRefusesAndRestartKeepsAddress(t *testing.T) {
 	s.Restart()
 	require.Equal(t, addr, s.Addr())
 	require.ErrorIs(t, c.Get(testContext(t), "k").Err(), redis.Nil)
+}
+
+func TestServerThatHangsLogsWhere(t *testing.T) {
+	t.Parallel()
+	s := Start(t, WithConfig("lua-time-limit", "3600000"))
+	const spin = `redis.log(redis.LOG_WARNING, "spinning") while true do end`
+	c := s.Client(t, NoRetry)
+	reply := inBackground(func() error { return c.Eval(testContext(t), spin, nil).Err() })
+	require.Eventually(t, func() bool { return bytes.Contains(s.log(0), []byte("spinning")) }, readyTimeout, pollInterval)
+	s.current().stopOrAbort()
+	require.Error(t, await(t, reply))
+	require.Contains(t, string(s.log(0)), "crashed by signal")
 }
 
 func TestPersistenceSurvivesKillAndRestart(t *testing.T) {
