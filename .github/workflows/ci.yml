@@ -18,7 +18,7 @@ jobs:
   run:
     runs-on: ubuntu-latest
     container: golang:1.26-bookworm # Debian and root, as .ci/run expects
-    timeout-minutes: 180
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
         with:
