@@ -191,7 +191,9 @@ func TestRedirectsKeepCallWaitingOnlyWhileTheyLast(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			start := time.Now()
-			require.ErrorContains(t, call(ctx, h.lk, "{a}"), "refused")
+			err := call(ctx, h.lk, "{a}")
+			require.Error(t, err)
+			assert.Regexp(t, "refused|closed pipe", err.Error()) // the last attempt may use an old connection
 			assert.Less(t, time.Since(start), redirecting+2*time.Second)
 		})
 		withQuietHost(t, name+" on a moving slot", 0, func(t *testing.T, h *quietHost) {
