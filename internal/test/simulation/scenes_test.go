@@ -147,8 +147,8 @@ func (s *stage) play(sc scene) {
 	for _, h := range s.working() {
 		_ = s.release(h)
 	}
-	// A release may have missed a server. P would poll until that lease ends, which
-	// is slow to simulate, or give up without a fence.
+	// A release may have missed a server, so let every lease expire. Otherwise P polls,
+	// which is slow to simulate. It may also give up, and leave its fence unchecked.
 	time.Sleep(s.longestLease())
 	s.acquire(s.p, request{})
 	time.Sleep(time.Millisecond) // for the held request
