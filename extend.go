@@ -64,7 +64,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 		return err
 	}
 
-	// A shorter lease counts from now, because the reply may be late or lost.
+	// A shorter lease counts from now, whatever becomes of the requests.
 	if l.term.Shorten(ttl) {
 		l.watchdog.renewIn(ttl / renewalsPerTTL)
 	}
@@ -82,15 +82,21 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 	return failure.WithContextError(ctx, err)
 }
 
-// attemptExtend sends one request and applies its outcome. decided is false if
-// the request failed and the lock is still held.
+// attemptExtend makes one attempt and applies its outcome. decided is false if a
+// request failed and the lock is still held.
 func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched bool) (decided bool, err error) {
-	reply, err := l.claim.Extend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Until: l.term.Until()})
-	switch {
-	case failure.MaybeLate(err):
+	confirm := func(sent time.Time) error {
+		ended := l.checkHeld()
+		if ended == nil {
+			l.term.Extended(sent, ttl)
+		}
+		return ended
+	}
+	reply, err := l.claim.Extend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Confirm: confirm})
+	if reply.MayCut {
 		l.term.MayBeCutTo(ttl)
-	case err != nil:
-	case reply.Revoked:
+	}
+	if err == nil && reply.Revoked {
 		l.freeRevoked(ctx, l.endRevoked())
 		return true, errRevoked
 	}
@@ -104,6 +110,5 @@ func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched b
 		l.lose(errGone)
 		return true, ErrNotHeld
 	}
-	l.term.Extended(reply.Sent, ttl, reply.Floor)
-	return true, l.checkHeld() // it may have ended since the check above
+	return true, nil
 }

@@ -51,7 +51,7 @@ var (
 // resume extends the lease of token and returns a new handle for it. It fails
 // if this Locker starts to release the token in the meantime.
 func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err error) {
-	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true}
+	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true, Confirm: func(time.Time) error { return nil }}
 	a.Metadata = ""
 	if a.opts.newToken {
 		attempt.From = token
@@ -84,11 +84,11 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	a.claim.Adopt()
 
 	var reply protocol.ExtendReply
-	late := false // an earlier attempt may still reset the lease to the TTL
+	mayCut := false
 	err = retry.Do(ctx, func(unbatched bool) (done bool, err error) {
 		attempt.Unbatched = unbatched
 		reply, err = a.claim.Extend(ctx, attempt)
-		late = late || failure.MaybeLate(err)
+		mayCut = mayCut || reply.MayCut
 		return false, err
 	})
 	switch {
@@ -111,7 +111,7 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	if !l.start(a, waitq.Grant{Fence: reply.Fence, Anchor: reply.Sent}) {
 		return nil, errResumedTooLate
 	}
-	if late {
+	if mayCut {
 		l.term.MayBeCutTo(a.TTL)
 	}
 	a.lk.noteHeld(l)

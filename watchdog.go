@@ -181,7 +181,7 @@ func (w *watchdog) end(r renewalRequest, reply protocol.ExtendReply, err error) 
 		l.lose(errGone)
 		return
 	}
-	l.term.Renewed(r.lease, reply.Sent, reply.Floor, w.causeOf(r, err))
+	l.term.Renewed(r.lease, reply.Sent, w.causeOf(r, err))
 	if l.observed != nil {
 		l.observed.renewed(l.term.Remaining(), err)
 	}

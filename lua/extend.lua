@@ -6,13 +6,15 @@
 --   "DONE"                           extended; the fence was not needed
 --   "DONE fence[ metadata]"          extended; metadata only in mode 'adopt'
 --   "DONE_SHARED fence[ metadata]"   likewise, for a shared holder
+--   "LONGER " and one of those       the lease is longer than asked; a renewal may omit it
 --   "NOT_HELD"                       another holder has the lock
 --   "NOT_HELD FREE [fence]"          the lock is free; a quorum needs its last fence
 --   "NOT_HELD FREE marker"           others share it; a quorum's reader can rejoin
 --   "NOT_HELD REVOKED"               the lock was revoked
 
 -- The mode is 'set', 'adopt' for a token that was acquired elsewhere, or 'grow'
--- for a renewal, which must not shorten the lease when it arrives late.
+-- for a renewal. A request may arrive after a later one, so none of these cuts a
+-- lease. Only 'shorten' does, which a caller sends after the reply LONGER.
 local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- Optional: the holder's fence on a quorum, or 0 if unknown. This node may have voted
 -- in an earlier attempt, whose handback is still on its way. Raising the record to
@@ -27,11 +29,13 @@ local own_fence = ARGV[5]
 -- which Redis allows when it is out of memory.
 local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
+local remaining = held and redis.call('PTTL', KEYS.lock)
+local longer = held and mode ~= 'shorten' and remaining > tonumber(ttl)
+-- A longer lease is written again: without a write, WAIT counts replicas that never
+-- got it.
+local lease = longer and string.format('%.0f', remaining) or ttl
 if held and mode == 'grow' then
-  -- Write even if the lease is already longer: without a write, WAIT counts
-  -- replicas that never got it.
-  local left = redis.call('PTTL', KEYS.lock)
-  redis.call('PEXPIRE', KEYS.lock, left < tonumber(ttl) and ttl or string.format('%.0f', left))
+  redis.call('PEXPIRE', KEYS.lock, lease)
   if KEYS.fence and redis.call('PTTL', KEYS.fence) < tonumber(retention) then
     redis.call('PEXPIRE', KEYS.fence, retention)
   end
@@ -45,7 +49,8 @@ end
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
 local function extended(code, recorded, metadata)
-  if not KEYS.fence then return DONE end
+  local prefix = longer and LONGER .. ' ' or ''
+  if not KEYS.fence then return prefix .. DONE end
   if own_fence and tonumber(recorded or 0) < tonumber(own_fence) then
     raise_fence(own_fence, retention)
     if recorded and code == DONE_SHARED then redis.call('HSET', KEYS.holders, token, own_fence .. metadata) end
@@ -56,13 +61,13 @@ local function extended(code, recorded, metadata)
     return DONE
   end
   local fence, err = current_fence(recorded, retention)
-  return err or code .. ' ' .. fence .. (mode == 'adopt' and metadata or '')
+  return err or prefix .. code .. ' ' .. fence .. (mode == 'adopt' and metadata or '')
 end
 
 if failed(current) then return command_error('GET', current) end
 if held then
   local recorded = last_fence()
-  if mode ~= 'grow' then redis.call('PEXPIRE', KEYS.lock, ttl) end
+  if mode ~= 'grow' then redis.call('PEXPIRE', KEYS.lock, lease) end
   return answer(token, extended(DONE, recorded, string.sub(current, #token + 1)))
 end
 
@@ -89,8 +94,9 @@ end
 local recorded, metadata = holder_record(token)
 -- This always writes, which gives WAIT something to wait for.
 follow_longest_lease()
-if mode ~= 'grow' or left < tonumber(ttl) then set_lease(token, ttl) end
-if mode ~= 'set' or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end
+longer = mode ~= 'shorten' and left > tonumber(ttl)
+if not longer then set_lease(token, ttl) end
+if mode ~= 'shorten' or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end
 
 -- 4. A shared lease has become shorter, and admit tells the first waiter.
 

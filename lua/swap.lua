@@ -1,7 +1,7 @@
 -- Moves the lock from an old token to a new one with a new fence, and continues as
 -- extend.lua for the new token. A repeated request finds the old token gone and
--- only extends. A quorum's reader gets a new fence each time, to stay above the
--- bound of a late handback.
+-- only extends, which never shortens the lease. A quorum's reader gets a new fence
+-- each time, to stay above the bound of a late handback.
 --
 -- Keys, arguments and replies are those of extend.lua, plus the old token. A quorum
 -- adds the floor, rank and nodes of distinct_fence.lua.
@@ -24,7 +24,8 @@ do
     local fence, err = mint_fence(retention)
     if err then return err end
     if shared then
-      add_holder(token, select(2, holder_record(old)), ttl, fence)
+      -- A reader may have joined beside its old token, and extended its lease since.
+      if not standing(current, token) then add_holder(token, select(2, holder_record(old)), ttl, fence) end
       remove_holder(old)
     else
       redis.call('SET', KEYS.lock, token .. string.sub(current, #old + 1), 'PX', ttl)

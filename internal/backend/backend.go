@@ -81,15 +81,23 @@ type AcquireAttempt struct {
 	Waiting   bool // a grant may be pushed meanwhile, so a timeout applies even if ctx cannot end
 }
 
-// An ExtendAttempt describes one request to set the lease.
+// An ExtendAttempt describes one attempt to set the lease.
+//
+// A request without a reply may run at any later time, so the first request never
+// shortens a lease. If it finds a longer one, a second request does. The lease counts
+// from the first.
 type ExtendAttempt struct {
 	TTL       time.Duration
-	Grow      bool          // never shorten the lease
+	Grow      bool          // leave a longer lease as it is
 	Adopt     bool          // learn the fence, metadata and mode from Redis
 	From      string        // with Adopt, the token to take the lock over from, or empty
 	Unbatched bool          // use a round trip of its own
 	Limit     time.Duration // if positive, caps the reply timeout
-	Until     time.Time     // without Grow, when the holder's present lease ends, or zero
+
+	// Confirm gets the start of the new lease once the first request has succeeded.
+	// The old lease may be about to end, so that cannot wait for the second. An error
+	// ends the attempt. Confirm is required unless Grow is set.
+	Confirm func(sent time.Time) error
 }
 
 // A ReleaseAttempt describes one request to release a lock.

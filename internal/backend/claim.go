@@ -127,26 +127,38 @@ func (c *singleClaim) Adopt() {
 	c.present = true
 }
 
-func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (r protocol.ExtendReply, err error) {
-	limit := c.s.replyTimeout(a.TTL)
-	if a.Limit > 0 {
-		limit = min(limit, a.Limit)
-	}
-	args := protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From}
-	request := args.Request(c.s.cfg, limit, &c.Keys)
-	request.Unbatched = a.Unbatched
-	call, reply, err := c.s.conn.Send(ctx, request)
-	if err == nil {
-		r, err = protocol.ParseExtend(reply)
-	}
+func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (protocol.ExtendReply, error) {
+	call, r, err := c.sendExtend(ctx, a, protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From})
 	if a.From != "" && failure.MaybeExecuted(err) {
 		c.trackUnanswered(call)
 	}
 	if a.Adopt && r.Held {
 		c.Metadata, c.Keys.Shared = r.Metadata, r.Shared // no Lock reads them yet
 	}
-	r.Sent = call.Sent
+	if r.Sent = call.Sent; a.Grow || !r.Held {
+		return r, err
+	}
+	if err := a.Confirm(r.Sent); err != nil || !r.Longer {
+		return r, err
+	}
+	_, second, err := c.sendExtend(ctx, a, protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Shorten: true})
+	r.Held, r.Revoked, r.MayCut = second.Held, second.Revoked, failure.MaybeExecuted(err)
 	return r, err
+}
+
+// sendExtend sends one request of an attempt to extend.
+func (c *singleClaim) sendExtend(ctx context.Context, a ExtendAttempt, args protocol.ExtendArgs) (_ *transport.Call, r protocol.ExtendReply, _ error) {
+	limit := c.s.replyTimeout(a.TTL)
+	if a.Limit > 0 {
+		limit = min(limit, a.Limit)
+	}
+	request := args.Request(c.s.cfg, limit, &c.Keys)
+	request.Unbatched = a.Unbatched
+	call, reply, err := c.s.conn.Send(ctx, request)
+	if err == nil {
+		r, err = protocol.ParseExtend(reply)
+	}
+	return call, r, err
 }
 
 // Abandon does nothing, because this claim sends no requests on its own.

@@ -14,11 +14,9 @@ import (
 type Class uint8
 
 const (
-	// maybeExecuted: the request may have run, or may still.
+	// maybeExecuted: the request may have run, or may at any later time. Not even a
+	// hang-up ends it, since a proxy may still be sending it.
 	maybeExecuted Class = 1 << iota
-	// maybeLate: the request may run at any later time, because the server
-	// was not seen to close its connection.
-	maybeLate
 	// Transient: a prompt retry may succeed.
 	Transient
 	// Outage: Redis is known not to serve for now.
@@ -90,7 +88,7 @@ var replies = []struct {
 		"ACL failure", "The user executing the script", // NOPERM inside a script
 	}},
 	{Refused, []string{"NOSCRIPT", "MOVED", "ASK", "wrong number of arguments"}},
-	{dropped | maybeLate, proxyFailures},
+	{dropped, proxyFailures},
 }
 
 // Classify returns what is known about a request that ended with err.
@@ -102,9 +100,6 @@ func Classify(err error) Class {
 	if IsContextError(err) || IsTimeout(err) {
 		// One caller's context or TTL can cause these.
 		class &^= common | Collateral
-		if class.Has(maybeExecuted) {
-			class |= maybeLate
-		}
 	}
 	return class
 }
@@ -151,15 +146,13 @@ func classOfFailure(f Error) (class Class) {
 		return f.known()
 	case multiError:
 		for _, part := range f.Parts() {
-			class |= Classify(part) & (maybeLate | Permanent)
+			class |= Classify(part) & Permanent
 		}
 	case interface{ Unwrap() error }:
 		class = Classify(f.Unwrap()) & Permanent
 	}
 	if f.MaybeExecuted() {
 		class |= maybeExecuted
-	} else {
-		class &^= maybeLate
 	}
 	if f.Transient() { // then at most a minority is set up wrongly
 		class = class&^Permanent | Transient
@@ -172,9 +165,6 @@ func classOfFailure(f Error) (class Class) {
 
 // MaybeExecuted reports whether err leaves open that its request has run, or will.
 func MaybeExecuted(err error) bool { return Classify(err).Has(maybeExecuted) }
-
-// MaybeLate reports whether err leaves open that its request runs at any later time.
-func MaybeLate(err error) bool { return Classify(err).Has(maybeLate) }
 
 // MaybeCollateral reports whether err is of the class [Collateral].
 func MaybeCollateral(err error) bool { return Classify(err).Has(Collateral) }

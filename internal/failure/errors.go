@@ -83,7 +83,7 @@ func timedOut(what string, waited time.Duration, why string, class Class) error 
 
 // NotSent wraps the error of a request that was never written.
 func NotSent(err error) error {
-	return &classified{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ (maybeExecuted | maybeLate)}
+	return &classified{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ maybeExecuted}
 }
 
 // Resent returns the error for a command that the client resent after err and
@@ -119,8 +119,8 @@ func NotReplicated(reason string, class Class) error {
 
 var (
 	// ErrReplaced is the error of a call to a primary that has been replaced.
-	ErrReplaced error = &classified{text: "no reply, and the slot has got another primary", class: replyLost | maybeLate}
+	ErrReplaced error = &classified{text: "no reply, and the slot has got another primary", class: replyLost}
 	// ErrWrongReply does not quote the reply, which may be the application's
 	// data.
-	ErrWrongReply error = &classified{text: "unexpected script reply: it does not name its request", class: replyLost | maybeLate}
+	ErrWrongReply error = &classified{text: "unexpected script reply: it does not name its request", class: replyLost}
 )

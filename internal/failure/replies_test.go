@@ -93,7 +93,6 @@ func TestProxyFailuresAreLikeDroppedConnections(t *testing.T) {
 		for _, is := range []func(error) bool{IsTransient, IsOutage, MaybeExecuted, MaybeCollateral, IsServerReply} {
 			require.Equal(t, is(io.EOF), is(err), text)
 		}
-		require.True(t, MaybeLate(err), text)
 		require.Equal(t, serverError(text), Shareable(err))
 	}
 	require.False(t, IsTransient(serverError("NOPERM No permissions to access the 'upstream failure' key")))

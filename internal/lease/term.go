@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"cmp"
 	"sync"
 	"time"
 
@@ -30,8 +29,7 @@ type Term struct {
 	setback   int64         // Clocks.setback when the lease was requested
 	ttl       time.Duration // TTL that renewals request
 	confirmed time.Time     // send time of the request that last set the lease
-	length    time.Duration // validity, measured from confirmed
-	floor     time.Duration // shortest TTL of any unconfirmed extension, or 0
+	floor     time.Duration // see MayBeCutTo; 0 if there is none
 	renewErr  error         // why the last renewal failed
 	expiry    *window.Timer // nil until expiry is within timerHorizon
 }
@@ -121,8 +119,7 @@ func (t *Term) TTL() time.Duration {
 	return t.ttl
 }
 
-// trusted returns how much of ttl can be relied on. An unconfirmed extension
-// may still execute and cut the lease to its own TTL.
+// trusted returns how much of ttl can be relied on; see [Term.MayBeCutTo].
 func (t *Term) trusted(ttl time.Duration) time.Duration {
 	if t.floor > 0 {
 		return min(ttl, t.floor)
@@ -132,8 +129,8 @@ func (t *Term) trusted(ttl time.Duration) time.Duration {
 
 // confirm records that a request sent at the given time set the lease to ttl.
 func (t *Term) confirm(sent time.Time, ttl time.Duration) {
-	t.ttl, t.confirmed, t.length = ttl, sent, t.trusted(ttl)
-	t.lease, t.setback = From(sent, t.length), t.clocks.setbackAt(sent)
+	t.ttl, t.confirmed = ttl, sent
+	t.lease, t.setback = From(sent, t.trusted(ttl)), t.clocks.setbackAt(sent)
 }
 
 // resetTimer arms the timer if the lease expires within timerHorizon and stops
@@ -153,9 +150,8 @@ func (t *Term) resetTimer() {
 	}
 }
 
-// Shorten caps the lease at ttl from now. Call it before sending an extension,
-// whose reply may be delayed or lost. It reports whether ttl is less than the
-// previous renewal TTL.
+// Shorten caps the lease at ttl from now. Call it before sending an extension.
+// It reports whether ttl is less than the previous renewal TTL.
 func (t *Term) Shorten(ttl time.Duration) (shorter bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -170,8 +166,8 @@ func (t *Term) Shorten(ttl time.Duration) (shorter bool) {
 	return shorter
 }
 
-// MayBeCutTo records that an unconfirmed extension to ttl may still execute at
-// any time.
+// MayBeCutTo records that a request to shorten the lease to ttl may still execute
+// at any time. No later lease is trusted for more than ttl.
 func (t *Term) MayBeCutTo(ttl time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -190,20 +186,17 @@ func (t *Term) Advance(d time.Duration) {
 // Extended records that an extension sent at the given time set the lease to
 // ttl. It does nothing if the term has ended.
 //
-// A nonzero floor replaces the limit recorded by MayBeCutTo. It is set together with
-// the lease, because it holds only for the servers that confirmed this request.
-//
 // If a renewal sent after the extension is already confirmed and expires later,
 // its expiry is kept. That renewal requested at most ttl, so the server keeps
 // the later expiry whichever request it executes first.
-func (t *Term) Extended(sent time.Time, ttl, floor time.Duration) {
+func (t *Term) Extended(sent time.Time, ttl time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Err() != nil {
 		return
 	}
 	t.epoch++
-	t.renewErr, t.floor = nil, cmp.Or(floor, t.floor)
+	t.renewErr = nil
 	last, setback, renewed := t.lease, t.setback, t.confirmed.After(sent)
 	t.confirm(sent, ttl)
 	if renewed && last.until.After(t.lease.until) {
@@ -229,8 +222,8 @@ func (t *Term) BeginRenewal() Renewal {
 // Renewed records the result of the renewal r, sent at the given time; a nil
 // err means success. A renewal that overlaps an extension is ignored, because
 // the server may have executed the two in either order. Of overlapping
-// renewals, the first to succeed counts. The floor is as in [Term.Extended].
-func (t *Term) Renewed(r Renewal, sent time.Time, floor time.Duration, err error) {
+// renewals, the first to succeed counts.
+func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.Err() != nil || r.epoch != t.epoch {
@@ -241,16 +234,14 @@ func (t *Term) Renewed(r Renewal, sent time.Time, floor time.Duration, err error
 		return
 	}
 	t.epoch++
-	t.floor = cmp.Or(floor, t.floor)
 	t.confirm(sent, r.TTL)
 	t.resetTimer()
 }
 
 // Confirmed returns when the request that last set the lease was sent, the length
-// of that lease, and the error of the last renewal. Later changes to the floor do
-// not affect the length.
+// of that lease, and the error of the last renewal.
 func (t *Term) Confirmed() (sent time.Time, trusted time.Duration, renewErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.confirmed, min(t.length, t.ttl), t.renewErr
+	return t.confirmed, t.trusted(t.ttl), t.renewErr
 }

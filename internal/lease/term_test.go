@@ -97,7 +97,7 @@ func TestExtensions(t *testing.T) {
 		term := start(t, new(Clocks), time.Minute)
 		remaining := func() time.Duration { return term.Remaining().Round(time.Second) }
 
-		term.Extended(time.Now(), 10*time.Minute, 0)
+		term.Extended(time.Now(), 10*time.Minute)
 		require.Equal(t, 594*time.Second, remaining())
 		term.Shorten(5 * time.Minute)
 		require.Equal(t, 297*time.Second, remaining(), "the cap applies before the request is sent")
@@ -107,38 +107,20 @@ func TestExtensions(t *testing.T) {
 
 		term.MayBeCutTo(2 * time.Minute)
 		term.MayBeCutTo(3 * time.Minute)
-		term.Extended(time.Now(), 10*time.Minute, 0)
+		term.Extended(time.Now(), 10*time.Minute)
 		require.Equal(t, 119*time.Second, remaining(), "an earlier extension may still execute")
 		require.Equal(t, 10*time.Minute, term.TTL())
-		term.Extended(time.Now(), 10*time.Minute, 4*time.Minute)
-		require.Equal(t, 238*time.Second, remaining())
+		_, trusted, _ := term.Confirmed()
+		require.Equal(t, 2*time.Minute, trusted, "renewals must be scheduled for the capped lease")
 
-		time.Sleep(237 * time.Second)
+		time.Sleep(118 * time.Second)
 		require.False(t, hasEnded(term))
 		time.Sleep(2 * time.Second)
 		require.True(t, hasEnded(term))
 		until := term.Until()
-		term.Extended(time.Now(), time.Hour, 0)
+		term.Extended(time.Now(), time.Hour)
 		require.Equal(t, until, term.Until())
 	})
-}
-
-// A late reply can bring a higher floor after the lease was capped. Renewals must
-// still be scheduled for the capped lease.
-func TestConfirmedIgnoresRaisedFloor(t *testing.T) {
-	term := start(t, new(Clocks), time.Minute)
-	trusted := func() time.Duration {
-		_, d, _ := term.Confirmed()
-		return d
-	}
-	late := term.BeginRenewal()
-	term.Extended(time.Now(), 10*time.Minute, time.Minute)
-	term.Renewed(late, time.Now(), time.Hour, nil)
-	require.Equal(t, time.Minute, trusted())
-	term.Shorten(30 * time.Second)
-	require.Equal(t, 30*time.Second, trusted())
-	term.Extended(time.Now(), 10*time.Minute, time.Hour)
-	require.Equal(t, 10*time.Minute, trusted())
 }
 
 // A shortened lease expires on time without a reply, even between ticks.
@@ -162,29 +144,29 @@ func TestRenewals(t *testing.T) {
 		r := term.BeginRenewal()
 		require.Equal(t, time.Minute, r.TTL)
 		require.Equal(t, 50*time.Second-Margin(time.Minute), r.Remaining)
-		term.Renewed(r, time.Now(), 0, renewErr)
+		term.Renewed(r, time.Now(), renewErr)
 		sent, trusted, err := term.Confirmed()
 		require.Equal(t, 10*time.Second, time.Since(sent))
 		require.Equal(t, time.Minute, trusted)
 		require.Equal(t, renewErr, err)
 
-		term.Renewed(term.BeginRenewal(), time.Now(), 0, nil)
+		term.Renewed(term.BeginRenewal(), time.Now(), nil)
 		sent, _, err = term.Confirmed()
 		require.Zero(t, time.Since(sent))
 		require.NoError(t, err)
 
 		r = term.BeginRenewal()
 		term.Shorten(2 * time.Second)
-		term.Renewed(r, time.Now(), 0, nil)
+		term.Renewed(r, time.Now(), nil)
 		require.Less(t, term.Remaining(), 2*time.Second, "the two may be executed in either order")
-		term.Renewed(r, time.Now(), 0, renewErr)
+		term.Renewed(r, time.Now(), renewErr)
 		_, _, err = term.Confirmed()
 		require.NoError(t, err, "a superseded renewal must be ignored")
 
 		term.Shorten(time.Hour)
 		r = term.BeginRenewal()
-		term.Extended(time.Now(), time.Hour, 0)
-		term.Renewed(r, time.Now(), 0, nil)
+		term.Extended(time.Now(), time.Hour)
+		term.Renewed(r, time.Now(), nil)
 		require.Equal(t, time.Hour, term.TTL(), "an extension that ends meanwhile sets the TTL for later renewals")
 		require.Equal(t, time.Hour-Margin(time.Hour), term.Remaining())
 	})
@@ -194,8 +176,8 @@ func TestRenewals(t *testing.T) {
 func TestSupersededRenewalStaysIgnored(t *testing.T) {
 	events := map[string]func(*Term){
 		"shortened": func(term *Term) { term.Shorten(time.Minute) },
-		"extended":  func(term *Term) { term.Extended(time.Now(), time.Minute, 0) },
-		"renewed":   func(term *Term) { term.Renewed(term.BeginRenewal(), time.Now(), 0, nil) },
+		"extended":  func(term *Term) { term.Extended(time.Now(), time.Minute) },
+		"renewed":   func(term *Term) { term.Renewed(term.BeginRenewal(), time.Now(), nil) },
 	}
 	for first := range events {
 		for second := range events {
@@ -204,7 +186,7 @@ func TestSupersededRenewalStaysIgnored(t *testing.T) {
 			events[first](term)
 			events[second](term)
 			until := term.Until()
-			term.Renewed(r, time.Now().Add(time.Second), 0, nil)
+			term.Renewed(r, time.Now().Add(time.Second), nil)
 			require.Equal(t, until, term.Until(), "%s, then %s", first, second)
 		}
 	}
@@ -219,8 +201,8 @@ func TestSlowExtensionKeepsOnlyALaterRenewal(t *testing.T) {
 			term, sent := start(t, new(Clocks), time.Minute), time.Now()
 			require.False(t, term.Shorten(ttl))
 			time.Sleep(time.Second)
-			term.Renewed(term.BeginRenewal(), time.Now(), 0, nil)
-			term.Extended(sent, ttl, 0)
+			term.Renewed(term.BeginRenewal(), time.Now(), nil)
+			term.Extended(sent, ttl)
 			require.Equal(t, want, term.Remaining(), ttl)
 		}
 	})
@@ -316,7 +298,7 @@ func TestSuspensionAfterSetback(t *testing.T) {
 			machine.Suspend(-time.Hour)
 			clocks.tick()
 			if renewed {
-				term.Renewed(term.BeginRenewal(), machine.Now(), 0, nil)
+				term.Renewed(term.BeginRenewal(), machine.Now(), nil)
 			} else {
 				begin()
 			}

@@ -11,10 +11,14 @@ import (
 type ExtendArgs struct {
 	Token Token
 	TTL   time.Duration
-	Grow  bool   // never shorten the lease
+	Grow  bool   // renew, and report only whether the token holds the lock
 	Adopt bool   // report the fence, metadata and mode
 	From  string // with Adopt, the token to take the lock over from, or empty
 	Fence int64  // on a quorum, the fence to raise the record to, or 0
+
+	// Shorten cuts a longer lease, which no other request does. It excludes Grow
+	// and Adopt.
+	Shorten bool
 
 	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct_fence.lua.
 	Floor       int64
@@ -33,8 +37,11 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 		args[3] = "grow"
 	case a.Adopt: // the mode is not known yet
 		args[3], needed, fallback = "adopt", withoutQueue(keys.All()), withoutHolders
-	case keys.Shared: // waiters must hear of a shorter lease
-		needed, fallback = keys.All(), withoutQueue
+	case a.Shorten:
+		args[3] = "shorten"
+		if keys.Shared { // waiters must hear of it
+			needed, fallback = keys.All(), withoutQueue
+		}
 	}
 	if a.Fence > 0 || a.From != "" {
 		args = append(args, a.Fence)
@@ -47,7 +54,7 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	}
 	r := cfg.Scripts[script].Request(timeout, needed, args...)
 	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), fallback, true
-	r.Repeatable = a.Grow // any other could shorten the lease if it ran late
+	r.Repeatable = a.Grow // Extend and Resume pass dead connections themselves
 	// If a failover lost a swap, the old token would work again.
 	if cfg.StrictReplicas || a.From != "" {
 		r.Acknowledged = isHeld
@@ -64,6 +71,7 @@ func isHeld(reply string) (bool, error) {
 type ExtendReply struct {
 	Sent     time.Time // local time before the request was written
 	Held     bool
+	Longer   bool // the lease exceeds the TTL, and was left as it was
 	Fence    int64
 	Shared   bool   // set when adopting
 	Metadata string // set when adopting
@@ -72,9 +80,9 @@ type ExtendReply struct {
 	Free    bool   // the lock has no holder that excludes the token
 	Record  string // the last fence or the shared marker of such a lock, or empty
 
-	// Floor is the shortest lease that a late request may still set, if the
-	// backend knows it, or 0.
-	Floor time.Duration
+	// MayCut reports that a request to shorten the lease has an unknown outcome, and
+	// may run at any later time. A backend sets it even if it returns an error.
+	MayCut bool
 }
 
 // ParseExtend parses the reply of extend.lua.
@@ -82,18 +90,19 @@ func ParseExtend(reply string) (ExtendReply, error) {
 	if record, free := strings.CutPrefix(reply, "0 1 "); free {
 		return ExtendReply{Free: true, Record: record}, nil
 	}
+	done, longer := strings.CutPrefix(reply, "+ ")
 	switch reply {
-	case codeDone, transport.ReplyDone:
-		return ExtendReply{Held: true}, nil
+	case codeDone, "+ " + codeDone, transport.ReplyDone:
+		return ExtendReply{Held: true, Longer: longer}, nil
 	case "0":
 		return ExtendReply{}, nil
 	case "0 2":
 		return ExtendReply{Revoked: true}, nil
 	}
 	var n [2]int64
-	metadata, err := leading(reply, n[:])
+	metadata, err := leading(done, n[:])
 	if err != nil || n[0] != 1 && n[0] != 2 {
 		return ExtendReply{}, transport.Unexpected(reply)
 	}
-	return ExtendReply{Held: true, Shared: n[0] == 2, Fence: n[1], Metadata: metadata}, nil
+	return ExtendReply{Held: true, Longer: longer, Shared: n[0] == 2, Fence: n[1], Metadata: metadata}, nil
 }

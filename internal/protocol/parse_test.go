@@ -90,7 +90,9 @@ func TestParseExtend(t *testing.T) {
 		"0":                 {},
 		"0 1 7":             {Free: true, Record: "7"},
 		"0 2":               {Revoked: true},
-	}, "", "2", "1 x", "3 7")
+		"+ 1":               {Held: true, Longer: true},
+		"+ 2 7 + 1":         {Held: true, Longer: true, Shared: true, Fence: 7, Metadata: "+ 1"},
+	}, "", "2", "1 x", "3 7", "+", "+ 0", "+ 0 2", "+ + 1 7")
 }
 
 func TestParseRelease(t *testing.T) {
@@ -209,7 +211,15 @@ func FuzzReplies(f *testing.F) {
 		require.True(t, !a.Acquired || err == nil && a.Fence > 0 && a.Fence == n)
 		requireLeft(t, strings.TrimPrefix(reply, "0 "), a.Left)
 		e, err := ParseExtend(reply)
-		require.True(t, !e.Held || err == nil && (n == 1 || n == 2 && e.Shared || reply == transport.ReplyDone))
+		require.Equal(t, e.Held && first == "+", e.Longer)
+		if e.Longer { // the rest must be a reply of its own
+			rest, err := ParseExtend(reply[2:])
+			rest.Longer = true
+			require.NoError(t, err)
+			require.Equal(t, rest, e)
+		} else {
+			require.True(t, !e.Held || err == nil && (n == 1 || n == 2 && e.Shared || reply == transport.ReplyDone))
+		}
 		r, err := ParseRelease(reply)
 		require.True(t, !r.Found || err == nil && (n == 1 || n == 3 || reply == transport.ReplyDone))
 		require.True(t, err == nil || r == ReleaseReply{})

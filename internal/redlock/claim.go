@@ -37,20 +37,14 @@ type claim struct {
 	leased   time.Duration    // the TTL at release, which Extend may have changed
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // ends all attempts of a TryAcquire; zero without an explicit timeout
-	states   []nodeState
+	states   []cleanup.State
 
 	releases [][]*transport.Call // by attempt and node
 }
 
-// nodeState is a claim's state on one node.
-type nodeState struct {
-	cleanup.State
-	extensions extensions
-}
-
 // Claim returns the claim of spec's token.
 func (q *Quorum) Claim(spec protocol.Spec) backend.Claim {
-	return &claim{quorum: q, Spec: spec, states: make([]nodeState, len(q.nodes))}
+	return &claim{quorum: q, Spec: spec, states: make([]cleanup.State, len(q.nodes))}
 }
 
 func (c *claim) Adopt() {

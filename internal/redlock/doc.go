@@ -51,10 +51,10 @@
 //     record too.
 //   - Resume knows neither F nor the bounds. But every majority includes a node
 //     whose record is at least F, so Resume adopts the greatest. If a voter's record
-//     is lower, a renewal raises it.
+//     is lower, another round raises it.
 //
-// A late Extend can shorten a lease too. A holder therefore trusts no more than a
-// majority would keep in that case; see leaseFloor.
+// A late Extend cannot cut a lease, because its request never shortens one. That
+// takes a second round; see shorten.
 //
 // # Waiting
 //

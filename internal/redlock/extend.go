@@ -1,13 +1,13 @@
 package redlock
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/redislock/redislock/internal/backend"
+	"github.com/redislock/redislock/internal/failure"
 	"github.com/redislock/redislock/internal/protocol"
 	"github.com/redislock/redislock/internal/transport"
 )
@@ -17,8 +17,8 @@ type reelection struct {
 	*ballot
 	held      protocol.ExtendReply // from a node that holds the token
 	available map[*node]string     // see protocol.ExtendReply.Record
+	longer    []*node              // those that hold the token for more than the TTL
 	revoked   bool
-	floors    []time.Duration // by node, as of the sending; see leaseFloor
 }
 
 func (r *reelection) record(n *node, text string) (bool, error) {
@@ -27,6 +27,9 @@ func (r *reelection) record(n *node, text string) (bool, error) {
 	case reply.Held:
 		r.held = reply
 		r.grant(n, reply.Fence)
+		if reply.Longer {
+			r.longer = append(r.longer, n)
+		}
 	case reply.Free:
 		r.available[n] = reply.Record
 	case reply.Revoked:
@@ -62,12 +65,6 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		return reply, nil
 	case !r.won():
 		return reply, undecided(ctx, r.round)
-	case !a.Grow:
-		// One more vote may give the caller the whole new lease. But its present
-		// lease must not end meanwhile.
-		wait, cancel := context.WithTimeout(op.wait, time.Until(a.Until)/2)
-		r.waitUntil(wait, func() bool { return r.leaseFloor() >= a.TTL || r.onlySuspectsLeft() })
-		cancel()
 	}
 
 	c.mu.Lock()
@@ -81,8 +78,8 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	}
 	fence := c.fence
 	c.mu.Unlock()
-	if behind { // a renewal raises the records
-		return c.Extend(ctx, backend.ExtendAttempt{TTL: a.TTL, Grow: true})
+	if behind { // the next round carries the fence, and raises the records
+		return c.Extend(ctx, a)
 	}
 	if fence == 0 { // a new token gets its fence as in an acquisition
 		var err error
@@ -95,7 +92,48 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 		op.retake(r.available)
 		op.removeOldToken(r)
 	}
-	return protocol.ExtendReply{Sent: r.sent, Held: true, Fence: fence, Floor: r.leaseFloor()}, nil
+	reply = protocol.ExtendReply{Sent: r.sent, Held: true, Fence: fence}
+	if a.Grow {
+		return reply, nil
+	}
+	if err := a.Confirm(r.sent); err != nil || len(r.longer) == 0 {
+		return reply, err
+	}
+	return op.shorten(r, reply)
+}
+
+// shorten cuts the longer leases that first has found, and amends its reply.
+//
+// A request without a reply limits all later leases. So it goes only to nodes that
+// have just answered, and each of them is awaited.
+func (op *operation) shorten(first *reelection, reply protocol.ExtendReply) (protocol.ExtendReply, error) {
+	// The other nodes get a moment to answer. A whole node timeout would slow down
+	// every such call beside a distant one.
+	wait, cancel := context.WithTimeout(op.wait, min(max(nearRoundTrip, time.Since(first.sent)), op.nodeTimeout))
+	defer cancel()
+	first.waitUntil(wait, first.onlySuspectsLeft)
+
+	op.mu.Lock()
+	nodes := first.longer
+	if op.closed || op.wait.Err() != nil {
+		nodes = nil
+	}
+	args := protocol.ExtendArgs{Token: op.Token, TTL: op.ttl, Shorten: true}
+	r := op.send(nodes, func(_ *node, text string) (bool, error) {
+		second, err := protocol.ParseExtend(text)
+		first.revoked = first.revoked || second.Revoked
+		return second.Held, err
+	}, same(args.Request(&op.quorum.cfg, op.nodeTimeout, &op.Keys)))
+	op.mu.Unlock()
+
+	r.yes, r.no = first.yes-len(first.longer), first.no // the nodes with nothing to cut
+	r.waitUntil(op.wait, r.complete)
+	reply.Held, reply.Revoked = r.won(), r.lost() && first.revoked
+	reply.MayCut = slices.ContainsFunc(r.votes, func(v vote) bool { return v.pending || failure.MaybeExecuted(v.err) })
+	if !r.won() && !r.lost() {
+		return reply, undecided(op.ctx, r)
+	}
+	return reply, nil
 }
 
 // reelect sends an extension and counts its votes. It returns nil if the claim is
@@ -112,9 +150,6 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 		}
 	}
 	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string)}
-	for i := range op.states {
-		r.floors = append(r.floors, op.states[i].extensions.floor())
-	}
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{
 			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,
@@ -124,11 +159,6 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 	})
 	if r.from = a.From; r.from != "" {
 		op.track(r.round)
-	}
-	if !a.Grow {
-		for i, v := range r.votes {
-			op.states[i].extensions.add(v.call, a.TTL)
-		}
 	}
 	op.mu.Unlock()
 
@@ -155,54 +185,4 @@ func (op *operation) retake(available map[*node]string) {
 		args := protocol.RetakeArgs{Token: op.Token, Value: op.Value(), TTL: op.ttl, Fence: op.fence, Record: available[n]}
 		return args.Request(&op.quorum.cfg, op.nodeTimeout, &op.Keys)
 	}))
-}
-
-// leaseFloor returns the lease that a majority among r's voters keeps even if
-// earlier extensions run after r. That includes any that was answered while r was
-// under way, since replies on different connections do not show the order.
-func (r *reelection) leaseFloor() time.Duration {
-	var floors []time.Duration
-	for n := range r.fences {
-		floors = append(floors, r.floors[n.index])
-	}
-	slices.Sort(floors)
-	return floors[len(floors)-r.quorum.majority()]
-}
-
-// extensions tracks the requests that may still shorten the lease on one node.
-type extensions struct {
-	inFlight []extension
-	lost     time.Duration // the shortest TTL that got no reply, or 0
-}
-
-type extension struct {
-	call *transport.Call
-	ttl  time.Duration
-}
-
-func (x *extensions) add(call *transport.Call, ttl time.Duration) {
-	x.prune()
-	x.inFlight = append(x.inFlight, extension{call, ttl})
-}
-
-func (x *extensions) prune() {
-	x.inFlight = slices.DeleteFunc(x.inFlight, func(e extension) bool {
-		if e.call.InFlight() {
-			return false
-		}
-		if !e.call.OutcomeKnown() {
-			x.lost = min(cmp.Or(x.lost, e.ttl), e.ttl)
-		}
-		return true
-	})
-}
-
-// floor returns the shortest lease that a late request can set.
-func (x *extensions) floor() time.Duration {
-	x.prune()
-	floor := cmp.Or(x.lost, protocol.MaxLease)
-	for _, e := range x.inFlight {
-		floor = min(floor, e.ttl)
-	}
-	return floor
 }

@@ -1,7 +1,6 @@
 package redlock
 
 import (
-	"io"
 	"math"
 	"strings"
 	"testing"
@@ -24,26 +23,6 @@ func TestNodeTimeout(t *testing.T) {
 	} {
 		require.Equal(t, want, (&Quorum{}).nodeTimeout(ttl))
 		require.Equal(t, time.Second, (&Quorum{timeout: time.Second}).nodeTimeout(ttl))
-	}
-}
-
-func TestExtensionsFloorIsShortestUnanswered(t *testing.T) {
-	var n extensions
-	require.Equal(t, protocol.MaxLease, n.floor())
-	for _, e := range []struct {
-		ttl  time.Duration
-		err  error
-		want time.Duration
-	}{
-		{time.Second, nil, protocol.MaxLease},
-		{3 * time.Second, io.EOF, 3 * time.Second},
-		{2 * time.Second, io.EOF, 2 * time.Second},
-		{4 * time.Second, io.EOF, 2 * time.Second},
-	} {
-		call := transport.NewCall(t.Context(), transport.Request{})
-		call.Finish("1", e.err)
-		n.add(call, e.ttl)
-		require.Equal(t, e.want, n.floor(), "%s", e.ttl)
 	}
 }
 

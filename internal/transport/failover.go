@@ -205,7 +205,7 @@ func (skipHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proces
 // machine reports no error until the read timeout, which can be long after the
 // failover. The monitor fails each call whose slot has a new primary, so that
 // it can be retried there. If the old primary wakes up, the original request
-// may still follow a redirect and be executed; see MaybeLate.
+// may still follow a redirect and be executed.
 //
 // A round trip that began before the topology was loaded has no known node, so
 // any primary counts as new.

@@ -121,12 +121,12 @@ func TestAbandonedExtendMayFollowRedirect(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, p.new.Set("lock:a", lock.Token())) // simulate replication
 		p.new.SetTTL("lock:a", time.Minute)
-		p.old.Net.Stall()
+		arrive := p.old.Net.Delay(opShorten)
 		time.AfterFunc(100*time.Millisecond, p.failOver)
 		require.NoError(t, lock.Extend(context.Background(), 3*time.Second))
 		require.NoError(t, lock.Extend(t.Context(), time.Hour))
 		p.old.FailWith(func(string) string { return "MOVED 1 " + newAddr })
-		p.old.Net.Unstall() // the first primary is back, as a replica
+		arrive() // the first primary is back, as a replica
 		time.Sleep(time.Second)
 		require.LessOrEqual(t, p.new.TTL("lock:a"), 3*time.Second, "the first attempt should have run last")
 		require.Less(t, time.Until(lock.Until()), p.new.TTL("lock:a"))

@@ -101,7 +101,7 @@ func TestCanceledShortExtendThatArrivesLateGivesNoSecondHolder(t *testing.T) {
 	onEachBackend(t, "errgroup", func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc) {
 		first, err := newLocker().TryAcquire(t.Context(), "a", time.Minute)
 		require.NoError(t, err)
-		delayOnAll(nodes, opExtend, 100*time.Millisecond)
+		delayOnAll(nodes, opShorten, 100*time.Millisecond)
 		require.ErrorIs(t, first.Extend(cancelIn(t, 10*time.Millisecond, sibling.Err), time.Second), sibling.Err)
 		require.NoError(t, first.Extend(t.Context(), time.Minute))
 		time.Sleep(2 * time.Second)

@@ -85,6 +85,9 @@ func (r *fakeRedis) acquireWith(lk *redislock.Locker, name string, ttl time.Dura
 // opKeep is the script that releases a lock with a minimum hold.
 const opKeep = "keep"
 
+// opShorten is the second request of an Extend or Resume that finds a longer lease.
+const opShorten = fakeredis.Shorten
+
 // Scripts that only a quorum runs.
 const (
 	opRaise    = "raise"

@@ -165,17 +165,18 @@ func TestEveryLeaseStartsWhenItsRequestIsSent(t *testing.T) {
 	})
 }
 
-// A Resume attempt that was overtaken by its retry can run after an Extend and
-// shorten the lease.
+// The second request of a Resume, overtaken by its retry, can run after an Extend
+// and shorten the lease.
 func TestValidityAllowsForLateResume(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		first := r.acquire("a", time.Hour)
-		arrive := r.Net.Delay(opExtend)
+		arrive := r.Net.Delay(opShorten)
 		lock, err := r.locker().Resume(t.Context(), "a", first.Token(), 2*time.Second)
 		require.NoError(t, err)
 		require.NoError(t, lock.Extend(t.Context(), time.Hour))
 		arrive()
 		synctest.Wait()
+		require.Equal(t, 2*time.Second, r.TTL("lock:a"))
 		require.False(t, lock.Until().After(time.Now().Add(r.TTL("lock:a"))))
 	})
 }

@@ -154,23 +154,19 @@ func TestQuorumLosesLockInTimeWithoutMajority(t *testing.T) {
 	})
 }
 
-// An unanswered Extend may still shorten the lease. A longer lease is trusted
-// only once a majority is safe from that.
+// An unanswered second request may still shorten the lease.
 func TestQuorumExtendAllowsForLateExtend(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.Locker = q.locker(fixedTimeout)
 		lock := q.acquire("a", time.Minute)
-		arrive := []func(){q.nodes[1].Net.Delay(opExtend), q.nodes[2].Net.Delay(opExtend)}
+		arrive := []func(){q.nodes[1].Net.Delay(opShorten), q.nodes[2].Net.Delay(opShorten)}
 		require.NoError(t, lock.Extend(t.Context(), 10*time.Second), "the second try")
 		require.NoError(t, lock.Extend(t.Context(), time.Hour))
 		require.Less(t, time.Until(lock.Until()), 10*time.Second)
 		for _, f := range arrive {
 			f()
 		}
-		synctest.Wait()
-		require.NoError(t, lock.Extend(t.Context(), time.Hour))
-		require.Greater(t, time.Until(lock.Until()), 50*time.Minute, "they have been executed by now")
-		require.NoError(t, lock.Release(t.Context()))
+		q.requireExcludesUntilEnd(lock)
 	})
 }
 
@@ -178,19 +174,14 @@ func TestQuorumExtendAllowsForLateExtend(t *testing.T) {
 func TestQuorumRenewalAllowsForLateExtend(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		lock := q.acquire("a", time.Minute, redislock.WithWatchdog())
-		var late []func()
-		for _, ttl := range []time.Duration{10 * time.Second, time.Minute} {
-			late = append(late, q.nodes[1].Net.Delay(opExtend))
-			require.NoError(t, lock.Extend(t.Context(), ttl))
-		}
-		require.Greater(t, time.Until(lock.Until()), 50*time.Second, "the two others have it")
+		arrive := q.nodes[1].Net.Delay(opShorten)
+		require.NoError(t, lock.Extend(t.Context(), 10*time.Second))
+		require.NoError(t, lock.Extend(t.Context(), time.Minute))
 		q.nodes[2].Net.Down()
 		time.Sleep(21 * time.Second)
 		require.NoError(t, lock.Err())
 		require.Less(t, time.Until(lock.Until()), 10*time.Second)
-		for _, arrive := range late {
-			arrive()
-		}
+		arrive()
 		q.nodes[2].Net.Up()
 		time.Sleep(time.Minute)
 		require.NoError(t, lock.Release(t.Context()))
@@ -216,9 +207,8 @@ func TestQuorumExtendSetsLeaseOnAllNodes(t *testing.T) {
 	})
 }
 
-// On node 0, a short Extend runs just after the long one that followed it. Both
-// have been answered by the time that the long one has its majority.
-func TestQuorumExtendAllowsForExtendThatItOvertook(t *testing.T) {
+// On node 0, a short Extend runs just after the long one that followed it.
+func TestQuorumExtendIsNotCutByExtendThatItOvertook(t *testing.T) {
 	for name, thirdUp := range map[string]bool{"third node slow": true, "third node down": false} {
 		t.Run(name, func(t *testing.T) {
 			forWriterAndReader(t, func(t *testing.T, q *fakeQuorum, mode redislock.AcquireOption) {
@@ -233,8 +223,9 @@ func TestQuorumExtendAllowsForExtendThatItOvertook(t *testing.T) {
 				}
 				time.AfterFunc(15*time.Millisecond, arrive)
 				require.NoError(t, lock.Extend(t.Context(), time.Hour))
-				require.Less(t, q.nodes[0].TTL(lock.Key()), time.Minute)
-				require.Equal(t, thirdUp, time.Until(lock.Until()) > 50*time.Minute, "valid for %s", time.Until(lock.Until()))
+				require.Equal(t, 2, q.nodes[0].Requests(opExtend))
+				require.Greater(t, q.nodes[0].TTL(lock.Key()), 59*time.Minute)
+				require.Greater(t, time.Until(lock.Until()), 59*time.Minute)
 				q.nodes[2].Net.Up()
 				q.requireExcludesUntilEnd(lock)
 			})
@@ -242,8 +233,8 @@ func TestQuorumExtendAllowsForExtendThatItOvertook(t *testing.T) {
 	}
 }
 
-// Node 0 may yet run the short Extend, so only node 2 could confirm the long lease.
-func TestQuorumExtendAwaitsNoFurtherVotePastItsLease(t *testing.T) {
+// Node 0 has yet to run an earlier Extend, which is no reason to wait for node 2.
+func TestQuorumExtendAwaitsNoFurtherVote(t *testing.T) {
 	for name, rtt := range map[string]time.Duration{"third node slow": 400 * time.Millisecond, "third node silent": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			forWriterAndReader(t, func(t *testing.T, q *fakeQuorum, mode redislock.AcquireOption) {
@@ -252,8 +243,8 @@ func TestQuorumExtendAwaitsNoFurtherVotePastItsLease(t *testing.T) {
 				require.NoError(t, lock.Extend(t.Context(), 2*time.Second))
 				time.Sleep(time.Until(lock.Until()) - 300*time.Millisecond)
 				q.nodes[2].SetRTT(rtt)
-				require.NoError(t, lock.Extend(t.Context(), time.Minute))
-				require.Greater(t, time.Until(lock.Until()), time.Second)
+				require.Zero(t, fakeredis.Elapsed(func() { require.NoError(t, lock.Extend(t.Context(), time.Minute)) }))
+				require.Equal(t, fakeredis.Validity(time.Minute), time.Until(lock.Until()))
 			})
 		})
 	}

@@ -473,7 +473,7 @@ func TestShorterExtendAppliesBeforeReply(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *fakeRedis) {
 				lock := r.acquire("a", long, watchdog)
-				arrive := r.Net.Delay(opExtend)
+				arrive := r.Net.Delay(opShorten)
 				ctx, cancel := sibling.WithTimeout(t.Context(), 10*time.Millisecond)
 				defer cancel()
 				requireFailure(t, lock.Extend(ctx, short), opExtend, "lock:a", context.DeadlineExceeded)

@@ -76,8 +76,15 @@ func (n *Network) fateOf(request []byte) memnet.Fate {
 	return memnet.Fate{}
 }
 
-// scriptsIn returns the names of the scripts that a request runs.
+// Shorten selects for a fault only those requests for "extend" that cut a lease.
+const Shorten = "shorten"
+
+// scriptsIn returns the names of the scripts that a request runs, and Shorten if
+// that applies.
 func scriptsIn(request string) (names []string) {
+	if strings.Contains(request, "\r\nshorten\r\n") {
+		names = append(names, Shorten)
+	}
 	for _, s := range Scripts {
 		if strings.Contains(request, s.Digest()) || strings.Contains(request, s.Source()) {
 			names = append(names, s.Name)

@@ -1,0 +1,178 @@
+package api
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
+)
+
+// A leaseSetter gives lock, which is named "a", a lease of ttl, and returns its handle.
+type leaseSetter func(ctx context.Context, lk *redislock.Locker, lock *redislock.Lock, ttl time.Duration) (*redislock.Lock, error)
+
+// byExtendAndResume runs test for each of the two calls.
+func byExtendAndResume(t *testing.T, test func(t *testing.T, set leaseSetter)) {
+	t.Run("Extend", func(t *testing.T) {
+		test(t, func(ctx context.Context, _ *redislock.Locker, lock *redislock.Lock, ttl time.Duration) (*redislock.Lock, error) {
+			return lock, lock.Extend(ctx, ttl)
+		})
+	})
+	t.Run("Resume", func(t *testing.T) {
+		test(t, func(ctx context.Context, lk *redislock.Locker, lock *redislock.Lock, ttl time.Duration) (*redislock.Lock, error) {
+			return lk.Resume(ctx, "a", lock.Detach(), ttl)
+		})
+	})
+}
+
+func TestOnlyShorteningTakesSecondRoundTrip(t *testing.T) {
+	byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
+		inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
+			lk := newLocker()
+			lock := holdName(t, lk, time.Minute, mode)
+			for _, r := range nodes {
+				r.AddLatency()
+			}
+			for _, c := range []struct{ ttl, took time.Duration }{
+				{time.Minute, fakeredis.RTT}, {time.Hour, fakeredis.RTT}, {time.Second, 2 * fakeredis.RTT}, {time.Second, fakeredis.RTT},
+			} {
+				began := time.Now()
+				var err error
+				lock, err = set(t.Context(), lk, lock, c.ttl)
+				require.NoError(t, err)
+				require.Equal(t, c.took, time.Since(began), c.ttl)
+				require.Equal(t, began.Add(fakeredis.Validity(c.ttl)), lock.Until(), "the lease counts from the first request")
+				synctest.Wait()
+				requireLeaseOnAll(t, nodes, c.ttl-fakeredis.RTT/2)
+			}
+			time.Sleep(time.Second)
+			holdName(t, newLocker(), time.Minute)
+		})
+	})
+}
+
+func TestSwapShortensInOneRequest(t *testing.T) {
+	inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
+		token := holdName(t, newLocker(), time.Hour, mode).Detach()
+		_, err := newLocker().Resume(t.Context(), "a", token, time.Second, redislock.WithNewToken())
+		require.NoError(t, err)
+		synctest.Wait()
+		requireLeaseOnAll(t, nodes, time.Second)
+		require.Zero(t, nodes[0].Requests(opExtend))
+	})
+}
+
+func TestSecondReplyReportsLossAndRevocation(t *testing.T) {
+	for name, remove := range map[string]func(*redislock.Locker, context.Context, string) (redislock.Info, error){
+		"broken": (*redislock.Locker).Break, "revoked": (*redislock.Locker).Revoke,
+	} {
+		t.Run(name, func(t *testing.T) {
+			byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
+				inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
+					lk, operator := newLocker(), newLocker()
+					lock := holdName(t, lk, time.Hour, mode)
+					delayOnAll(nodes, opShorten, 20*time.Millisecond)
+					time.AfterFunc(10*time.Millisecond, func() { _, _ = remove(operator, t.Context(), "a") })
+					_, err := set(t.Context(), lk, lock, time.Minute)
+					require.ErrorIs(t, err, redislock.ErrNotHeld)
+					require.True(t, isDone(lock))
+					if name == "revoked" {
+						require.ErrorContains(t, err, "revoked")
+					}
+					time.Sleep(time.Second)
+					holdName(t, operator, time.Minute)
+				})
+			})
+		})
+	}
+}
+
+// The call has not done what it was asked to, although the holder has its lease.
+func TestRefusedShorteningIsAnErrorAndLimitsNoLease(t *testing.T) {
+	onEachBackend(t, "Extend", func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc) {
+		lock := holdName(t, newLocker(), time.Hour)
+		delayOnAll(nodes, opShorten, 20*time.Millisecond)
+		time.AfterFunc(10*time.Millisecond, func() { failFor(nodes, opExtend, "MISCONF Errors writing to the AOF file", time.Second) })
+		require.ErrorContains(t, lock.Extend(t.Context(), time.Minute), "MISCONF")
+		time.Sleep(time.Second)
+		require.NoError(t, lock.Extend(t.Context(), 2*time.Hour))
+		require.Equal(t, fakeredis.Validity(2*time.Hour), time.Until(lock.Until()))
+	})
+}
+
+// The token may have a new holder by the time that the first reply arrives.
+func TestDetachedHandleSendsNoSecondRequest(t *testing.T) {
+	onEachBackend(t, "Extend", func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc) {
+		lock := holdName(t, newLocker(), time.Hour)
+		for _, r := range nodes {
+			time.AfterFunc(20*time.Millisecond, r.Net.DelayReply(opExtend))
+		}
+		time.AfterFunc(10*time.Millisecond, func() { lock.Detach() })
+		require.ErrorIs(t, lock.Extend(t.Context(), time.Minute), redislock.ErrDetached)
+		synctest.Wait()
+		requireLeaseOnAll(t, nodes, time.Hour-20*time.Millisecond)
+	})
+}
+
+func TestClosedConnectionsLimitNoLaterExtend(t *testing.T) {
+	withDeadPools(t, func(t *testing.T, nodes []*fakeRedis, lk *redislock.Locker, forget func()) {
+		lock := holdName(t, lk, time.Hour)
+		forget()
+		require.NoError(t, lock.Extend(t.Context(), time.Minute))
+		require.NoError(t, lock.Extend(t.Context(), time.Hour))
+		require.Greater(t, time.Until(lock.Until()), 59*time.Minute)
+		require.NoError(t, lock.Release(t.Context()))
+	})
+}
+
+func TestQuorumShorteningWaitsBrieflyForStragglers(t *testing.T) {
+	for name, c := range map[string]struct {
+		majority, third time.Duration // round trips
+		shortened       bool
+	}{
+		"just behind":          {time.Millisecond, 20 * time.Millisecond, true},
+		"distant":              {time.Millisecond, 300 * time.Millisecond, false},
+		"frozen":               {time.Millisecond, time.Hour, false},
+		"behind slow majority": {100 * time.Millisecond, 190 * time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
+				inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+					lock := q.acquire("a", time.Hour)
+					for i, rtt := range []time.Duration{c.majority, c.majority, c.third} {
+						q.nodes[i].SetRTT(rtt)
+					}
+					began := time.Now()
+					lock, err := set(t.Context(), q.Locker, lock, time.Minute)
+					require.NoError(t, err)
+					require.Equal(t, c.shortened, q.nodes[2].TTL(lock.Key()) <= time.Minute)
+					if !c.shortened {
+						require.Less(t, time.Since(began), shortTimeout)
+					}
+					require.LessOrEqual(t, max(q.nodes[0].TTL(lock.Key()), q.nodes[1].TTL(lock.Key())), time.Minute)
+					require.NoError(t, lock.Extend(t.Context(), 2*time.Hour))
+					require.Greater(t, time.Until(lock.Until()), time.Hour)
+				})
+			})
+		})
+	}
+}
+
+// Node 0 has kept a longer lease, and node 2 is frozen. The wait for node 2 outlasts
+// what is left of the old lease.
+func TestQuorumShorteningCostsNoLockThatIsAboutToExpire(t *testing.T) {
+	forWriterAndReader(t, func(t *testing.T, q *fakeQuorum, mode redislock.AcquireOption) {
+		lock := q.acquire("a", time.Hour, mode)
+		q.extendWithout(0, lock, 10*time.Second, 0)
+		time.Sleep(time.Until(lock.Until()) - time.Millisecond)
+		began := time.Now()
+		q.extendWithout(2, lock, time.Minute, 0)
+		require.Greater(t, time.Since(began), time.Millisecond)
+		require.Equal(t, began.Add(fakeredis.Validity(time.Minute)), lock.Until())
+		require.NoError(t, lock.Release(t.Context()))
+	})
+}
