@@ -135,14 +135,15 @@ func (a *ReleaseArgs) quorumRequest(cfg *Config, timeout time.Duration, keys *Ke
 
 // RaiseArgs are the arguments of raise.lua.
 type RaiseArgs struct {
-	TTL   time.Duration
-	Token Token
-	Fence int64
+	TTL        time.Duration
+	Token      Token
+	Fence      int64
+	HandedBack bool // an earlier attempt has sent a handback
 }
 
 // Request returns the request that runs the script.
 func (a *RaiseArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) transport.Request {
-	r := cfg.Scripts["quorum/raise"].Request(timeout, keys.ofHolder(), a.Token.arg, a.Fence, cfg.retention(a.TTL))
+	r := cfg.Scripts["quorum/raise"].Request(timeout, keys.ofHolder(), a.Token.arg, a.Fence, cfg.retention(a.TTL), flag(a.HandedBack))
 	r.Tag, r.Urgent, r.Repeatable = a.Token.Tag(), true, true
 	return r
 }

@@ -42,7 +42,7 @@ func (c *claim) fenceOf(b *ballot) int64 {
 // commit records b's fence on a majority that still holds the token.
 func (op *operation) commit(b *ballot) (int64, error) {
 	op.mu.Lock()
-	args := protocol.RaiseArgs{Token: op.Token, Fence: op.fenceOf(b), TTL: op.ttl}
+	args := protocol.RaiseArgs{Token: op.Token, Fence: op.fenceOf(b), TTL: op.ttl, HandedBack: op.bound > 0}
 	op.mu.Unlock()
 	var behind []*node
 	recorded := 0

@@ -38,6 +38,9 @@
 // The next attempt picks F above all bounds. A release has no such protection,
 // which is why silent nodes are cleaned up only after the whole call has failed.
 //
+// Until F is recorded, a handback can still free a node, and a late vote can take it
+// again. So after a handback, a node whose record exceeds F does not count.
+//
 // # Leases
 //
 // Suppose that a token wins nodes B and C, while its handback to A is on its way.

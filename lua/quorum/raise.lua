@@ -1,9 +1,10 @@
 -- Writes a quorum's fence back to a node, if the token holds the lock there.
 --
 -- Keys: lock and fence, or all five for a shared holder.
--- Reply: DONE, or NOT_HELD if the token does not hold the lock.
+-- Reply: DONE, or NOT_HELD if the token does not hold the lock, or may not have held
+-- it since its vote.
 
-local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
+local token, fence, retention, handed_back = ARGV[1], ARGV[2], ARGV[3], ARGV[4] == '1'
 
 -- include: answer
 -- include: value
@@ -12,6 +13,10 @@ local token, fence, retention = ARGV[1], ARGV[2], ARGV[3]
 local current = redis.pcall('GET', KEYS.lock)
 if failed(current) then return command_error('GET', current) end
 if owns(current, token) then
+  -- A late handback may have freed the node after its vote, and a late vote taken it
+  -- again. A holder that came between has left a greater record. A reader needs no
+  -- such check, since each of its votes is above every bound.
+  if handed_back and tonumber(last_fence() or 0) > tonumber(fence) then return answer(token, NOT_HELD) end
   raise_fence(fence, retention)
   return answer(token, DONE)
 end

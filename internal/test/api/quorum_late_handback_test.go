@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
+	"github.com/redislock/redislock/internal/test/fakeredis"
 )
 
 const handBackTTL = 5 * time.Second
@@ -120,5 +121,46 @@ func TestQuorumRenewalRaisesOnlyLowerRecords(t *testing.T) {
 		require.Equal(t, lock.Fence(), alone.Fence())
 		require.Equal(t, "me", alone.Metadata())
 		require.Empty(t, q.nodes[0].Logged(""))
+	})
+}
+
+// A waiter wins node 0 again, with the record of its first vote. While node 1's reply
+// is on its way, the handback frees node 0, and another holder comes and goes. Then a
+// late copy of the first vote puts the token back.
+func TestQuorumFenceGrowsPastHolderBetweenHandBackAndLateVote(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		const key = "lock:a"
+		q.denySubscriptions() // or the waiter's ticket would keep the other holder out
+		other := q.locker()
+		for _, r := range q.nodes[1:] {
+			r.TakeOver(key)
+			r.AddLatency()
+		}
+		lateVote, handBack := orphanNext(q.nodes[:1], opAcquire), q.nodes[0].Net.Delay(opHandBack)
+		waiter := waitFor(t.Context(), q.Locker, "a", time.Minute)
+		time.Sleep(100 * time.Millisecond)
+		token := q.nodes[0].Value(key)
+		require.NotEmpty(t, token)
+
+		q.nodes[1].Del(key)
+		q.nodes[2].Del(key)
+		q.nodes[2].FailOnce(opAcquire, loadingReply)
+		reply := q.nodes[1].Net.DelayReply(opAcquire)
+		for q.nodes[1].Value(key) == "" {
+			time.Sleep(fakeredis.RTT)
+		}
+		handBack()
+		synctest.Wait()
+		between := holdName(t, other, time.Minute)
+		require.NoError(t, between.Release(t.Context()))
+		lateVote()
+		q.requireOn("a", token, 0, 1)
+
+		votes := q.nodes[1].Requests(opAcquire)
+		reply()
+		got := <-waiter
+		require.NoError(t, got.err)
+		require.Greater(t, got.lock.Fence(), between.Fence())
+		require.Equal(t, votes+1, q.nodes[1].Requests(opAcquire), "the next attempt wins")
 	})
 }
