@@ -84,6 +84,9 @@ func (op *operation) elect(nodes []*node, ignoreQueue bool) *election {
 		return args.Request(&op.quorum.cfg, op.nodeTimeout, n.rank)
 	})
 	op.track(e.round)
+	for _, n := range nodes {
+		op.states[n.index].lastVote = e.votes[n.index].call
+	}
 	return e
 }
 

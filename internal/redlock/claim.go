@@ -37,14 +37,20 @@ type claim struct {
 	leased   time.Duration    // the TTL at release, which Extend may have changed
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // ends all attempts of a TryAcquire; zero without an explicit timeout
-	states   []cleanup.State
+	states   []nodeState
 
 	releases [][]*transport.Call // by attempt and node
 }
 
+// nodeState is a claim's state on one node.
+type nodeState struct {
+	cleanup.State
+	lastVote *transport.Call // the request of the latest election, or nil
+}
+
 // Claim returns the claim of spec's token.
 func (q *Quorum) Claim(spec protocol.Spec) backend.Claim {
-	return &claim{quorum: q, Spec: spec, states: make([]cleanup.State, len(q.nodes))}
+	return &claim{quorum: q, Spec: spec, states: make([]nodeState, len(q.nodes))}
 }
 
 func (c *claim) Adopt() {

@@ -143,10 +143,14 @@ func (op *operation) sweep(r *round) {
 }
 
 // minHoldOn returns the minimum hold on n. Clocks differ, so each node counts
-// from its own grant if that is known. c.mu must be held.
+// from its reply to the latest election, if there is one. An earlier vote may be
+// much older than the lock. c.mu must be held.
 func (c *claim) minHoldOn(n *node) protocol.MinHold {
 	kept := c.kept
-	kept.Granted = cmp.Or(c.states[n.index].LastGrant, kept.Granted)
+	if call := c.states[n.index].lastVote; kept.Least > 0 && call != nil && !call.InFlight() {
+		v, _ := protocol.ParseVote(call.Reply) // zero after a failure
+		kept.Granted = cmp.Or(v.Server, kept.Granted)
+	}
 	return kept
 }
 

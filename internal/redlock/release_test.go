@@ -31,6 +31,6 @@ func TestReleaseLeavesSpecUnchanged(t *testing.T) {
 		require.Equal(t, spec, *c.LockSpec())
 		c.mu.Lock() // the slowest server's vote may still be counted
 		defer c.mu.Unlock()
-		require.Equal(t, time.Hour, c.cleanupTask(t.Context(), q.nodes[0], c.states[0]).TTL, "cleanup outlasts an extended lease")
+		require.Equal(t, time.Hour, c.cleanupTask(t.Context(), q.nodes[0], c.states[0].State).TTL, "cleanup outlasts an extended lease")
 	})
 }

@@ -510,6 +510,53 @@ func TestQuorumMinHoldWithClockSkew(t *testing.T) {
 	})
 }
 
+// Node 0 votes for a waiter, and misses the election that it wins much later. An
+// Extend retakes the node.
+func TestQuorumMinHoldIgnoresEarlierVote(t *testing.T) {
+	for name, replyAfter := range map[string]time.Duration{"handed back": 0, "answered after the election": 3 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+				const minHold = 30 * time.Second
+				first := q.nodes[0]
+				for _, r := range q.nodes[1:] {
+					r.TakeOver("lock:a")
+					r.SetTTL("lock:a", 2*time.Second)
+				}
+				time.AfterFunc(replyAfter, first.Net.DelayReply(opAcquire))
+				waiter := waitFor(t.Context(), q.Locker, "a", time.Minute, redislock.WithMinHold(minHold))
+				time.Sleep(100 * time.Millisecond)
+				failFor(q.nodes[:1], opAcquire, loadingReply, time.Minute)
+				got := <-waiter
+				require.NoError(t, got.err)
+				time.Sleep(2 * time.Second)
+				require.NoError(t, got.lock.Extend(t.Context(), time.Minute))
+				synctest.Wait()
+				require.NoError(t, got.lock.Release(t.Context()))
+				synctest.Wait()
+				requireLeaseOnAll(t, q.nodes, (minHold - time.Since(got.at) + time.Millisecond - 1).Truncate(time.Millisecond))
+			})
+		})
+	}
+}
+
+// A holder asks again for the node that a rival had not yet left. The others must
+// still count on their own clocks, or a slow one would keep the name too long.
+func TestQuorumMinHoldIsNoLongerAfterTakingRemainingNode(t *testing.T) {
+	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+		clocks := []time.Duration{0, -time.Hour, 10 * time.Minute}
+		q.setClocks(clocks...)
+		rival := q.nodes[2].acquire("a", time.Minute)
+		lock := q.acquire("a", time.Hour, redislock.WithMinHold(time.Minute))
+		require.NoError(t, rival.Release(t.Context()))
+		time.Sleep(20 * time.Second)
+		q.requireOn("a", lock.Token(), 0, 1, 2)
+		q.setClocks(clocks...)
+		require.NoError(t, lock.Release(t.Context()))
+		synctest.Wait()
+		requireLeaseOnAll(t, q.nodes, 40*time.Second)
+	})
+}
+
 // Cleanup applies the hold to a node that was down during the release.
 func TestQuorumMinHoldReachesRecoveredNode(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
