@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
 	"github.com/redislock/redislock"
@@ -174,5 +176,37 @@ func TestQuorumShorteningCostsNoLockThatIsAboutToExpire(t *testing.T) {
 		require.Greater(t, time.Since(began), time.Millisecond)
 		require.Equal(t, began.Add(fakeredis.Validity(time.Minute)), lock.Until())
 		require.NoError(t, lock.Release(t.Context()))
+	})
+}
+
+// The leases of a plain miniredis stand still, while its clock runs.
+func TestShorteningOnPlainMiniredis(t *testing.T) {
+	byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
+		for _, mode := range []redislock.AcquireOption{nil, asReader} {
+			server := miniredis.RunT(t)
+			client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+			t.Cleanup(func() { client.Close() })
+			lk := redislock.New(client)
+			lock, err := lk.TryAcquire(t.Context(), "a", 3*time.Hour, mode)
+			require.NoError(t, err)
+			lock, err = set(t.Context(), lk, lock, time.Hour)
+			require.NoError(t, err)
+			lock.Detach()
+			server.FastForward(time.Hour)
+			require.False(t, server.Exists(lock.Key()))
+		}
+	})
+}
+
+func TestWaiterHearsOfShortenedSharedLease(t *testing.T) {
+	byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
+		inBubble(t, func(t *testing.T, r *fakeRedis) {
+			lock := r.acquire("a", time.Hour, asReader)
+			waiter := waitFor(t.Context(), r.locker(redislock.WithPollInterval(time.Hour)), "a", time.Minute)
+			time.Sleep(time.Minute)
+			_, err := set(t.Context(), r.locker(), lock, time.Second)
+			require.NoError(t, err)
+			require.InDelta(t, time.Second, fakeredis.Elapsed(func() { require.NoError(t, (<-waiter).err) }), float64(200*time.Millisecond))
+		})
 	})
 }
