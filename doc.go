@@ -49,8 +49,8 @@
 // [WithStrictReplicas] and [NewQuorum] prevent that, under the conditions that
 // they state.
 //
-// A delayed request can shorten a lease that another handle has resumed with the
-// same token; see [Lock.Detach].
+// A delayed request can shorten or end a lease that another handle has resumed with
+// the same token; see [Lock.Detach].
 //
 // [Locker.Check] reports some risky settings, but it does not see clocks.
 //

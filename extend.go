@@ -22,6 +22,11 @@ import (
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
 //
+// Shortening a lease takes a second round trip. On a quorum, a slow minority may
+// keep the longer lease until the release. If the second request gets no reply, it
+// may still run at any time. Later extensions and renewals of this Lock then give
+// at most ttl, as [Lock.Until] shows.
+//
 // Under [WithStrictReplicas] it also waits for replicas. After
 // [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if
 // that is shorter.

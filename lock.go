@@ -314,10 +314,15 @@ func (l *Lock) checkHeld() error {
 // the handle has ended or is being released, Detach does nothing and returns
 // "".
 //
-// An earlier Extend or Resume may reach Redis after the next Resume. It then sets
-// the lease to its own TTL without the new holder knowing, and a shorter lease can
-// give two holders. On a quorum, even a call that has succeeded may still be on
-// its way to a minority. [WithNewToken] prevents this.
+// If the next Resume keeps the token, a delayed request can cut its lease or take
+// its lock without the new holder knowing. That can give two holders. These
+// requests can do so:
+//
+//   - one that was to shorten the lease, and got no reply; see [Lock.Extend];
+//   - any Extend or Resume of version 03b0731 or earlier, even one that succeeded;
+//   - that of a Resume with [WithNewToken] that was canceled or has failed.
+//
+// Giving WithNewToken to every Resume prevents this.
 func (l *Lock) Detach() string {
 	if l.isZero() || l.cause() != nil {
 		return ""

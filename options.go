@@ -217,7 +217,7 @@ func WithReplicas(n int, timeout time.Duration) Option {
 // WithStrictReplicas is like [WithReplicas], but every lease counts only once n
 // replicas have acknowledged it. Renewals, Extend and Resume also wait for
 // replicas, and fail with [ErrNotReplicated] if too few acknowledge. The lock
-// then keeps its acknowledged lease, unless the request may have shortened it,
+// then keeps its acknowledged lease, unless the call asked for a shorter one,
 // and a watchdog tries again until that lease ends. A release never waits for
 // replicas.
 //

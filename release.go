@@ -28,6 +28,10 @@ const releaseGrace = 25 * time.Millisecond
 // [WithNodeTimeout]. Without a reply, a lost lock can go unnoticed. If a retry
 // finds another holder and cannot rule out an overlap, Release logs a warning.
 //
+// If a request of the acquisition arrives after the lease has ended, it can take
+// the lock again. Release or [Locker.Resume] then succeeds, even if another holder
+// came between. [Locker.WithLock] still reports the loss.
+//
 // The lock is released even if ctx has ended. Release then returns within 50
 // ms, if need be with an error that matches ctx.Err(), and continues in the
 // background; see [Locker.Drain].

@@ -19,7 +19,9 @@ import (
 // Resume adopts a lock that another process gave up with [Lock.Detach], and
 // sets its lease to ttl. The lock keeps its metadata and stays shared or
 // exclusive. Resume never creates a lock: it returns [ErrNotHeld] if token does
-// not hold it. It blocks and validates its arguments like [Locker.TryAcquire].
+// not hold it. It blocks and validates its arguments like [Locker.TryAcquire],
+// and shortens a lease like [Lock.Extend]. Without [WithNewToken], see
+// [Lock.Detach] for the risk of two holders.
 //
 // Every Resume of a token succeeds, with the same fence, unless [WithNewToken]
 // is given. On a quorum the fence may grow.

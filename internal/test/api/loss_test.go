@@ -282,3 +282,19 @@ func TestLossNamesTheFailureBeforeTheLastTimeout(t *testing.T) {
 		}
 	})
 }
+
+// A copy of the acquisition's request puts the token back after another holder, so
+// the release finds it.
+func TestWithLockReportsLossThatLateAcquisitionHides(t *testing.T) {
+	inBubble(t, func(t *testing.T, r *fakeRedis) {
+		arrive := orphanNext([]*fakeRedis{r}, opAcquire)
+		err := r.locker().WithLock(t.Context(), "a", time.Second, func(_ context.Context, lock *redislock.Lock) error {
+			time.Sleep(2 * time.Second)
+			require.NoError(t, r.acquire("a", time.Second).Release(t.Context()))
+			arrive()
+			require.Equal(t, lock.Token(), r.Value("lock:a"))
+			return nil
+		}, redislock.WithoutWatchdog())
+		require.ErrorIs(t, err, redislock.ErrLost)
+	})
+}
