@@ -8,7 +8,12 @@ readonly FUZZ_TIME=${FUZZ_TIME:-5000x}
 
 # A cached result says nothing about this machine's servers, and vet has its own
 # step. The timeout turns a hang into a goroutine dump.
-GOFLAGS+=' -count=1 -vet=off -timeout=25m'
+readonly TIMEOUT=25m
+GOFLAGS+=" -count=1 -vet=off -timeout=$TIMEOUT"
+
+# With the race detector, the whole API suite needs over 20 minutes of one core, which
+# other steps share.
+readonly FULL_RACE_TIMEOUT=90m
 
 # Fail instead of skipping when a server is missing.
 export REDISLOCK_REQUIRE_REDIS=1 REDISLOCK_REQUIRE_POSTGRES=1
@@ -55,29 +60,25 @@ step_test32() {
 	GOARCH=386 step_test
 }
 
-# The API suite uses virtual time, so only this timeout limits a slow run. With the
-# race detector, it needs over 20 minutes of one core, which other steps share.
-readonly API_TIMEOUT=90m
-
 step_api() {
-	REDISLOCK_LONG_TESTS=1 go test -timeout="$API_TIMEOUT" ./internal/test/api
+	REDISLOCK_LONG_TESTS=1 go test ./internal/test/api
 }
 
 step_race() {
-	api_with_race -test.short
+	api_with_race -test.timeout="$TIMEOUT" -test.short
 }
 
 step_fullrace() {
-	api_with_race
+	api_with_race -test.timeout="$FULL_RACE_TIMEOUT"
 }
 
-# api_with_race [FLAG...] splits the suite between two processes, because each has
+# api_with_race FLAG... splits the suite between two processes, because each has
 # only one thread under -race (see internal/test/onethread).
 api_with_race() {
 	use_race_detector
 	go test -c -o "$tmp/api.test" ./internal/test/api
 	cd internal/test/api || return
-	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 "$tmp/api.test" -test.timeout="$API_TIMEOUT" "$@"
+	printf '%s=^Test[A-O]\n' -test.run -test.skip | xargs -n1 -P2 "$tmp/api.test" "$@"
 }
 
 step_unit() {
@@ -147,7 +148,7 @@ step_newest() {
 	retry go version
 	use_race_detector
 	use_newest_go_redis
-	unit_packages | xargs go test -timeout="$API_TIMEOUT" ./internal/test/api ./internal/test/integration
+	unit_packages | xargs go test -timeout="$FULL_RACE_TIMEOUT" ./internal/test/api ./internal/test/integration
 }
 
 step_failover() {
