@@ -89,7 +89,7 @@ func (p *process) dial(ctx context.Context, network, addr string) (net.Conn, err
 	p.dials.Add(1)
 	for i, l := range p.links {
 		if addr == address(i) {
-			return l.net.Dial(ctx, network, addr)
+			return l.dial(ctx, network, addr)
 		}
 	}
 	panic("no server at " + addr)

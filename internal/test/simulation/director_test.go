@@ -16,6 +16,7 @@ type move string
 
 const (
 	holdBack    move = "%s is held back."
+	strand      move = "%s is held back, and its connection closes."
 	loseReply   move = "%s runs, and its reply is lost."
 	cutReply    move = "%s runs, and its connection closes before the reply."
 	closeLink   move = "From %s on, that link refuses connections."
@@ -102,7 +103,7 @@ func (d *director) fate(p *process, server int, request []byte) memnet.Fate {
 		return memnet.Fate{}
 	}
 	var possible []move
-	for _, kind := range [][]move{{holdBack, loseReply, cutReply}, {closeLink, silenceLink}} {
+	for _, kind := range [][]move{{holdBack, strand, loseReply, cutReply}, {closeLink, silenceLink}} {
 		if !d.schedule.has(kind...) {
 			possible = append(possible, kind...)
 		}
@@ -112,6 +113,9 @@ func (d *director) fate(p *process, server int, request []byte) memnet.Fate {
 	case holdBack:
 		d.held, d.heldAt = make(chan struct{}), server
 		return memnet.Fate{Kind: memnet.LateRequest, Until: d.held}
+	case strand:
+		d.held, d.heldAt = make(chan struct{}), server
+		return l.strand(d.held)
 	case loseReply:
 		return memnet.Fate{Kind: memnet.LoseReply}
 	case cutReply:

@@ -24,7 +24,7 @@ type faultKind string
 // Faults of a process or its links.
 const (
 	faultSlow      faultKind = "slow"       // up to 100 ms of latency each way
-	faultLossy     faultKind = "lossy"      // requests and replies are lost or late
+	faultLossy     faultKind = "lossy"      // requests and replies are lost or late, with or without a hang-up
 	faultDropReply faultKind = "drop reply" // one connection closes before its reply
 	faultCut       faultKind = "cut"        // connections are closed repeatedly
 	faultRefuse    faultKind = "refuse"     // connections are closed and refused

@@ -37,11 +37,6 @@ type process struct {
 	thaw     chan struct{} // closed when the freeze ends
 }
 
-type link struct {
-	net       *memnet.Network
-	lastFault time.Time // when it ended; guarded by process.mu
-}
-
 func newProcess(w *world, q processPlan) *process {
 	p := &process{world: w, checker: w.checker, plan: q, id: fmt.Sprint("p", q.ID)}
 	p.rng = newRNG(w.plan.Seed, p.id+" network")
@@ -268,11 +263,22 @@ func (p *process) fate(server int) memnet.Fate {
 	if !p.rng.chance(p.strength(faultLossy, server) / 2) {
 		return memnet.Fate{}
 	}
-	f := memnet.Fate{Kind: pick(p.rng, memnet.LoseReply, memnet.CutReply, memnet.CutRequest, memnet.LateRequest, memnet.LateReply)}
-	if f.Kind == memnet.LateRequest || f.Kind == memnet.LateReply {
-		until := make(chan struct{})
-		f.Until = until
-		time.AfterFunc(p.rng.between(time.Millisecond, longestFault), func() { close(until) })
+	switch kind := pick(p.rng, memnet.LoseReply, memnet.CutReply, memnet.CutRequest, memnet.LateRequest, memnet.LateReply, stranded); kind {
+	case stranded:
+		return p.links[server].strand(p.delay())
+	case memnet.LateRequest, memnet.LateReply:
+		return memnet.Fate{Kind: kind, Until: p.delay()}
+	default:
+		return memnet.Fate{Kind: kind}
 	}
-	return f
+}
+
+// stranded stands for link.strand among the kinds of fate.
+const stranded memnet.Kind = -1
+
+// delay returns a channel that is closed after a random time. p.mu must be held.
+func (p *process) delay() <-chan struct{} {
+	over := make(chan struct{})
+	time.AfterFunc(p.rng.between(time.Millisecond, longestFault), func() { close(over) })
+	return over
 }

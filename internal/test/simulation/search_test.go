@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,8 +77,7 @@ func (s *search) exhaust(v variant, schedule choices) (followed bool) {
 		next, followed := s.run(v, schedule)
 		complete := true
 		for _, c := range slices.Backward(next) { // late faults make the shortest reports
-			// Silent links would double the time, so they are left to TestSomeSchedules.
-			if !done[c] && c.move != silenceLink {
+			if !done[c] && v.searches(c) {
 				done[c] = s.exhaust(v, append(slices.Clip(schedule), c))
 				complete = complete && done[c]
 			}
@@ -88,6 +88,17 @@ func (s *search) exhaust(v variant, schedule choices) (followed bool) {
 	}
 	s.t.Fatalf("%s: the runs of this schedule differ:\n%s", v, schedule)
 	return false
+}
+
+// searches reports whether exhaust tries c. Each exception would double the time, and
+// is left to TestSomeSchedules.
+func (v variant) searches(c choice) bool {
+	if c.move == strand && v.servers > 1 {
+		// Unlike holdBack, it lets the call go on while the lease has hardly aged. That
+		// matters most for the requests that set a valid handle's lease.
+		return strings.Contains(c.point, "extend") || strings.Contains(c.point, "swap")
+	}
+	return c.move != silenceLink
 }
 
 // run plays v under a schedule, and returns the choices that could follow. It also
