@@ -108,6 +108,7 @@ type variant struct {
 }
 
 // variants returns those that have all the tags, which are the parts of their names.
+// A tag may list alternatives, as in "longer|shorter".
 func variants(tags []string) (all []variant) {
 	for _, s := range scenes {
 		for _, m := range s.modes {
@@ -115,7 +116,8 @@ func variants(tags []string) (all []variant) {
 		}
 	}
 	for _, tag := range tags {
-		all = slices.DeleteFunc(all, func(v variant) bool { return !slices.Contains(strings.Split(v.String(), ","), tag) })
+		matches := func(part string) bool { return slices.Contains(strings.Split(tag, "|"), part) }
+		all = slices.DeleteFunc(all, func(v variant) bool { return !slices.ContainsFunc(strings.Split(v.String(), ","), matches) })
 	}
 	return all
 }

@@ -26,6 +26,7 @@ func TestEverySchedule(t *testing.T) {
 	s := newSearch(t)
 	if settings.seed <= uint64(len(all)) {
 		v := all[settings.seed-1]
+		s.sum.Variant = v.String()
 		s.run(v, nil) // fills most caches
 		s.exhaust(v, nil)
 	}

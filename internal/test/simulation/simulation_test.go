@@ -78,7 +78,8 @@ type totals struct {
 	Simulated    time.Duration
 	Acquisitions int
 	Faults       map[faultKind]int
-	Trace        trace // of the last world
+	Trace        trace  // of the last world
+	Variant      string `json:",omitempty"` // that TestEverySchedule has searched
 }
 
 func (s *totals) add(r result) {

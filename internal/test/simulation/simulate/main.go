@@ -34,7 +34,7 @@ func main() {
 	jobs := flag.Int("jobs", 2, "number of worlds to run in parallel")
 	runs := flag.Int("runs", 1, "run each world this many times, and fail if its traces differ")
 	findFaults := flag.Bool("faults", false, "inject known bugs one at a time and report how soon each is found")
-	search := flag.Bool("search", false, "run every schedule of the scenes instead of random worlds; -seed and -worlds then count the scenes' variants, and -tags takes parts of their names")
+	search := flag.Bool("search", false, "run every schedule of the scenes instead of random worlds; -seed and -worlds then count the scenes' variants, and -tags takes parts of their names, with | between alternatives")
 	all := flag.Bool("all", false, "continue after a failure and print every one")
 	only := flag.String("only", "", "with -faults: inject only those whose name contains this text")
 	tags := flag.String("tags", "", "run only worlds with these comma-separated tags: a kind of world or fault; single, quorum or cluster; exclusive, shared or limited; hooks; outage wait; for recovery worlds, alone (one fault) and nagging (impatient calls throughout); for map worlds, writers, readers, pairs, tries, leader, arrivals or links")
@@ -132,6 +132,7 @@ type result struct {
 	Acquisitions int
 	Faults       map[string]int
 	Trace        uint64 // a hash of the events of a single world
+	Variant      string // of a single seed of the search
 
 	took    time.Duration
 	failure string // output of the first failing world, if any
@@ -174,7 +175,7 @@ func (r *runner) run(binary string, tags string) result {
 				mu.Lock()
 				all.add(one)
 				if r.progress {
-					fmt.Printf("seed %d: %s\n", seed, one)
+					fmt.Printf("seed %d, %s: %s\n", seed, one.Variant, one)
 				}
 				if r.all && one.failure != "" {
 					fmt.Printf("seed %d fails:\n%s\n\n", seed, one.failure)
