@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,6 +27,9 @@ var (
 
 const (
 	sceneTTL = 5 * time.Second
+	// cutTTL is what a scene shortens a lease of a minute to. It outlasts the timeout of
+	// a request, so that the handle is still valid for the next Extend.
+	cutTTL = 20 * time.Second
 	// sceneWait limits each call. It outlasts a lease whose release has failed.
 	sceneWait = sceneTTL + 2*time.Second
 	// P releases once Q has queued. Its lease is short, because each poll of Q's would
@@ -46,28 +50,40 @@ var scenes = []scene{
 	}},
 	{"shorter", writerOrReader, func(s *stage) {
 		h := s.acquire(s.q, request{})
-		s.extend(h, sceneTTL/2)
+		s.extend(h, time.Minute)
+		s.extend(h, cutTTL)
 		s.extend(h, time.Minute)
 	}},
 	{"resume", writerOrReader, func(s *stage) {
 		h := s.detach(s.acquire(s.q, request{}))
-		s.extend(s.resume(s.r, h), time.Minute)
+		s.extend(s.resume(s.r, h, 2*sceneTTL), time.Minute)
+	}},
+	// Q's Extend has nothing to shorten. One that did could cut R's lease, as Detach says.
+	{"longer resume", writerOrReader, func(s *stage) {
+		h := s.acquireCalmly(sceneTTL)
+		s.extend(h, sceneTTL)
+		s.resume(s.r, s.detach(h), time.Minute)
+	}},
+	{"shorter resume", writerOrReader, func(s *stage) {
+		h := s.detach(s.acquireCalmly(time.Minute))
+		s.extend(s.resume(s.r, h, cutTTL), time.Minute)
 	}},
 	{"new token", writerOrReader, func(s *stage) {
 		h := s.acquire(s.q, request{})
 		s.extend(h, sceneTTL/2) // only a new token is safe from this, as Detach says
-		s.resume(s.r, s.detach(h), redislock.WithNewToken())
+		s.resume(s.r, s.detach(h), 2*sceneTTL, redislock.WithNewToken())
 	}},
-	// The faults start after the acquisition. A late vote could bring the old token
-	// back for the second Resume, as WithNewToken says.
+	{"shorter new token", writerOrReader, func(s *stage) {
+		h := s.detach(s.acquireCalmly(time.Minute))
+		s.extend(s.resume(s.r, h, cutTTL, redislock.WithNewToken()), time.Minute)
+	}},
+	// A late vote could bring the old token back for the second Resume, as WithNewToken
+	// says.
 	{"two new tokens", writerOrReader, func(s *stage) {
-		s.setActive(false)
-		h := s.detach(s.acquire(s.q, request{}))
-		time.Sleep(100 * time.Millisecond) // until all of its requests have run
-		s.setActive(true)
+		h := s.detach(s.acquireCalmly(sceneTTL))
 		var wg sync.WaitGroup
 		for _, w := range []*worker{s.q, s.r} {
-			wg.Go(func() { s.extend(s.resume(w, h, redislock.WithNewToken()), time.Minute) })
+			wg.Go(func() { s.extend(s.resume(w, h, 2*sceneTTL, redislock.WithNewToken()), time.Minute) })
 		}
 		wg.Wait()
 	}},
@@ -177,7 +193,7 @@ func (s *stage) call(w *worker, method string, f func(context.Context) error) er
 
 // complete fills in what all of Q's requests have in common.
 func (s *stage) complete(r request) request {
-	r.mode, r.names, r.ttl, r.wait = s.mode, []string{stageName}, sceneTTL, sceneWait
+	r.mode, r.names, r.ttl, r.wait = s.mode, []string{stageName}, cmp.Or(r.ttl, sceneTTL), sceneWait
 	return r
 }
 
@@ -187,6 +203,16 @@ func (s *stage) acquire(w *worker, r request) *hold {
 	}
 	defer s.did(w.id + "'s call of Acquire")
 	return w.acquire(s.ctx, r)
+}
+
+// acquireCalmly acquires the lock for Q, and lets the faults start only after that.
+// Most schedules of the other scenes have a fault in the acquisition.
+func (s *stage) acquireCalmly(ttl time.Duration) *hold {
+	s.setActive(false)
+	defer s.setActive(true)
+	h := s.acquire(s.q, request{ttl: ttl})
+	time.Sleep(100 * time.Millisecond) // until all of its requests have run
+	return h
 }
 
 func (s *stage) extend(h *hold, ttl time.Duration) {
@@ -208,11 +234,11 @@ func (s *stage) detach(h *hold) *hold {
 	return h
 }
 
-func (s *stage) resume(w *worker, h *hold, opts ...redislock.AcquireOption) (resumed *hold) {
+func (s *stage) resume(w *worker, h *hold, ttl time.Duration, opts ...redislock.AcquireOption) (resumed *hold) {
 	if h == nil {
 		return nil
 	}
-	c := s.checker.beginResume(w, h, 2*sceneTTL)
+	c := s.checker.beginResume(w, h, ttl)
 	_ = s.call(w, "Resume", func(ctx context.Context) error {
 		lock, err := w.locker.Resume(ctx, stageName, h.lock.Token(), c.ttl, opts...)
 		if err == nil {

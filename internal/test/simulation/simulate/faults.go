@@ -175,6 +175,9 @@ var searchFaults = []fault{
 	{"an acquisition skips the round that records its fence", "longer,quorum", []patch{
 		{"internal/redlock/ballot.go", "recorded < op.quorum.majority()", "false"},
 	}},
+	{"a lease ignores a shortening request that got no reply", "shorter,single", []patch{
+		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
+	}},
 	{"a lease ignores extensions that may run late", "shorter,quorum", []patch{
 		{"internal/redlock/extend.go", "floors[len(floors)-r.quorum.majority()]", "protocol.MaxLease"},
 	}},
