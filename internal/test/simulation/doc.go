@@ -65,6 +65,9 @@
 //
 // Random worlds rarely line up two faults. The search therefore plays short scenes
 // (scenes_test.go) under every schedule of one faulty request and one broken link.
+// A faulty request loses its reply or runs late, and its client sees either silence
+// or a hang-up.
+//
 // A director imposes the schedule, and lists the choices that could follow it. The
 // search tries each of those in turn, so it also reaches requests that only an
 // earlier fault has caused. A stage adds one check to those of safety above: a

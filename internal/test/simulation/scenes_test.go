@@ -70,7 +70,7 @@ var scenes = []scene{
 	}},
 	{"new token", writerOrReader, func(s *stage) {
 		h := s.acquire(s.q, request{})
-		s.extend(h, sceneTTL/2) // only a new token is safe from this, as Detach says
+		s.extend(h, sceneTTL/2) // only a new token is safe from a late cut, as Detach says
 		s.resume(s.r, s.detach(h), 2*sceneTTL, redislock.WithNewToken())
 	}},
 	{"shorter new token", writerOrReader, func(s *stage) {
