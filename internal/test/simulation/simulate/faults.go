@@ -34,7 +34,7 @@ var faults = []fault{
 		{"internal/waitq/grant.go", "arrived.Add(-age)", "arrived.Add(0 * age)"},
 	}},
 	{"a late renewal shortens an extended lease", "flaky,exclusive", []patch{
-		{"lua/extend.lua", "left < tonumber(ttl) and ttl", "ttl"},
+		{"lua/extend.lua", "mode ~= 'shorten' and remaining >", "mode ~= 'shorten' and mode ~= 'grow' and remaining >"},
 	}},
 	{"a shorter lease counts only from the reply to Extend", "flaky,single", []patch{
 		{"extend.go", "l.term.Shorten(ttl)", "false"},
@@ -175,17 +175,20 @@ var searchFaults = []fault{
 	{"an acquisition skips the round that records its fence", "longer,quorum", []patch{
 		{"internal/redlock/ballot.go", "recorded < op.quorum.majority()", "false"},
 	}},
+	{"the first request of Extend shortens a lease", "shorter,single,exclusive", []patch{
+		{"lua/extend.lua", "mode ~= 'shorten' and remaining >", "mode == 'grow' and remaining >"},
+	}},
+	{"the first request of Extend shortens a reader's lease after Resume", "longer resume,quorum,shared", []patch{
+		{"lua/extend.lua", "mode ~= 'shorten' and left >", "mode == 'grow' and left >"},
+	}},
 	{"a lease ignores a shortening request that got no reply", "shorter,single", []patch{
 		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
 	}},
-	{"a lease ignores extensions that may run late", "shorter,quorum", []patch{
-		{"internal/redlock/extend.go", "floors[len(floors)-r.quorum.majority()]", "protocol.MaxLease"},
+	{"a quorum ignores a shortening request that got no reply", "shorter,quorum", []patch{
+		{"internal/redlock/extend.go", "reply.MayCut =", "_ ="},
 	}},
-	{"a lease ignores a late extension once that is answered", "shorter,quorum", []patch{
-		{"internal/redlock/extend.go", "op.atRisk = !r.won()", `op.atRisk = !r.won()
-			for i := range r.floors {
-				r.floors[i] = op.states[i].extensions.floor()
-			}`},
+	{"Resume ignores a shortening request that got no reply", "shorter resume,single", []patch{
+		{"resume.go", "l.term.MayBeCutTo(a.TTL)", ""},
 	}},
 	{"a late handback undoes a renewal", "renewal,quorum", []patch{
 		{"internal/redlock/extend.go", "Fence: op.fence, Floor:", "Floor:"},
