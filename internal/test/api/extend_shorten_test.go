@@ -35,10 +35,17 @@ func TestOnlyShorteningTakesSecondRoundTrip(t *testing.T) {
 	byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
 		inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
 			lk := newLocker()
+			// Resume takes another round if the nodes' records differ. So the greatest
+			// fence comes from a node of the majority, and an Extend spreads it.
+			require.NoError(t, nodes[0].Set("{lock:a}:fence", "4000000000000000"))
+			nodes[len(nodes)-1].AddLatency()
 			lock := holdName(t, lk, time.Minute, mode)
+			time.Sleep(time.Second)
 			for _, r := range nodes {
 				r.AddLatency()
 			}
+			require.NoError(t, lock.Extend(t.Context(), time.Minute))
+			synctest.Wait()
 			for _, c := range []struct{ ttl, took time.Duration }{
 				{time.Minute, fakeredis.RTT}, {time.Hour, fakeredis.RTT}, {time.Second, 2 * fakeredis.RTT}, {time.Second, fakeredis.RTT},
 			} {
