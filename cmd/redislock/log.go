@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The messages of the library that run passes on.
+// The messages of the library that a waiter passes on.
 const (
 	outageRecord     = "redislock: waiting for a lock while Redis does not serve"
 	futureTickRecord = "redislock: a job is skipped until a tick in the future; delete its record to reset it"
@@ -16,7 +16,7 @@ const (
 )
 
 // A noticeHandler is a slog.Handler that turns those messages into notices.
-type noticeHandler struct{ r *runner }
+type noticeHandler struct{ w *waiter }
 
 func (h noticeHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
 func (h noticeHandler) WithAttrs([]slog.Attr) slog.Handler           { return h }
@@ -30,19 +30,19 @@ func (h noticeHandler) Handle(_ context.Context, record slog.Record) error {
 		}
 		attrs[a.Key] = a.Value
 	}
-	name := strings.TrimPrefix(attrs["key"].String(), h.r.servers.prefix)
+	name := strings.TrimPrefix(attrs["key"].String(), h.w.servers.prefix)
 	switch record.Message {
 	case outageRecord:
-		h.r.notices.addf("still waiting for %q, although Redis does not serve: %s", name, attrs["error"])
+		h.w.notices.addf("still waiting for %q, although Redis does not serve: %s", name, attrs["error"])
 	case futureTickRecord:
-		h.r.notices.addf("%q is skipped until %s, since a tick in the future is recorded; to reset it, delete the key %q",
+		h.w.notices.addf("%q is skipped until %s, since a tick in the future is recorded; to reset it, delete the key %q",
 			name, formatTick(attrs["until"].Time()), attrs["record"])
 	case earlyTickRecord:
-		h.r.notices.addf("%q runs %s early by the clock of Redis; check the clocks", name, formatDuration(attrs["ahead"].Duration()))
+		h.w.notices.addf("%q runs %s early by the clock of Redis; check the clocks", name, formatDuration(attrs["ahead"].Duration()))
 	case refusalRecord:
-		h.r.notices.addf("going on without the quorum's server %s: %s", attrs["addr"], attrs["error"])
+		h.w.notices.addf("going on without the quorum's server %s: %s", attrs["addr"], attrs["error"])
 	case lostServerRecord:
-		h.r.notices.addf("the quorum's server %s keeps failing: %s", attrs["addr"], attrs["error"])
+		h.w.notices.addf("the quorum's server %s keeps failing: %s", attrs["addr"], attrs["error"])
 	}
 	return nil
 }

@@ -51,29 +51,29 @@ func (r *runner) heldVariableValue(locks []*redislock.Lock) string {
 // checkNesting fails if an enclosing run holds one of the names. It confirms a
 // match with Redis, because the same name on another server is another lock,
 // and a daemon keeps its environment after the enclosing run has ended.
-func (r *runner) checkNesting(ctx context.Context) error {
+func (w *waiter) checkNesting(ctx context.Context) error {
 	owners := make(map[string][]string)
 	for entry := range strings.FieldsSeq(os.Getenv(heldVariable)) {
 		key, owner, _ := strings.Cut(entry, ":")
 		owners[key] = append(owners[key], owner)
 	}
-	for _, name := range r.names {
-		for _, owner := range owners[digest(r.servers.prefix+name)] {
+	for _, name := range w.names {
+		for _, owner := range owners[digest(w.servers.prefix+name)] {
 			var info redislock.Info
-			err := r.outlastOutage(ctx, func() (err error) {
-				info, err = r.locker.Inspect(ctx, name)
+			err := w.outlastOutage(ctx, func() (err error) {
+				info, err = w.locker.Inspect(ctx, name)
 				return err
 			})
 			if err != nil {
-				return r.servers.explain(err)
+				return w.servers.explain(err)
 			}
-			if !r.stillHolds(owner, info) {
+			if !w.stillHolds(owner, info) {
 				continue
 			}
 			err = fmt.Errorf(
 				"%q is held by an enclosing redislock run, so waiting for it could deadlock: locks are not reentrant", name)
-			if r.try || r.wait.given && r.wait.value == 0 {
-				return r.takenError(err) // without waiting there is no deadlock
+			if w.try || w.wait.given && w.wait.value == 0 {
+				return w.takenError(err) // without waiting there is no deadlock
 			}
 			return withStatus(statusUsage, err)
 		}
@@ -82,11 +82,11 @@ func (r *runner) checkNesting(ctx context.Context) error {
 }
 
 // stillHolds reports whether the owner named in an entry holds the lock.
-func (r *runner) stillHolds(owner string, info redislock.Info) bool {
+func (w *waiter) stillHolds(owner string, info redislock.Info) bool {
 	if !info.Shared {
 		return owner == digest(info.Token)
 	}
 	servers, process, _ := strings.Cut(owner, ":")
 	pid, _ := strconv.Atoi(process)
-	return servers == r.servers.identity() && pid > 0 && !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
+	return servers == w.servers.identity() && pid > 0 && !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
 }

@@ -15,17 +15,17 @@ type retryFunc func(ctx context.Context, request func() error) error
 func noRetry(_ context.Context, request func() error) error { return request() }
 
 // outlastOutage is the retryFunc for requests that precede the job. It repeats
-// them until r.startBy, by the rule of schedule.Run.
+// them until w.startBy, by the rule of schedule.Run.
 //
 // All machines start a crontab line in the same second. If Redis is restarting
 // just then and each of them exits, none is left to run the tick.
-func (r *runner) outlastOutage(ctx context.Context, request func() error) error {
+func (w *waiter) outlastOutage(ctx context.Context, request func() error) error {
 	const pause = 500 * time.Millisecond
 	var previous error
 	for {
 		err := request()
-		left := time.Until(r.startBy)
-		if errors.Is(previous, redislock.ErrNotReplicated) && r.mayBeUnacknowledged(err) {
+		left := time.Until(w.startBy)
+		if errors.Is(previous, redislock.ErrNotReplicated) && w.mayBeUnacknowledged(err) {
 			return previous
 		}
 		// The last attempt may have had only a moment, and its timeout would hide
@@ -37,10 +37,10 @@ func (r *runner) outlastOutage(ctx context.Context, request func() error) error 
 		if err == nil || left <= 0 || ctx.Err() != nil || errors.Is(err, redislock.ErrNotAcquired) || standby.IsPermanent(err) {
 			return err
 		}
-		if !r.outageReported {
-			r.outageReported = true
-			r.notices.addf("the job cannot start; trying again for up to %s: %s",
-				formatDuration(left), inFlags(r.servers.withLockName(err).Error()))
+		if !w.outageReported {
+			w.outageReported = true
+			w.notices.addf("the job cannot start; trying again for up to %s: %s",
+				formatDuration(left), inFlags(w.servers.withLockName(err).Error()))
 		}
 		select {
 		case <-time.After(min(pause, left)):
@@ -56,8 +56,8 @@ func (r *runner) outlastOutage(ctx context.Context, request func() error) error 
 // mayBeUnacknowledged reports whether err ends a wait behind a holder that may
 // itself be waiting for replicas. With too few of those, the machines take turns
 // at holding the name in vain, which is an outage and not a busy name.
-func (r *runner) mayBeUnacknowledged(err error) bool {
+func (w *waiter) mayBeUnacknowledged(err error) bool {
 	var e *redislock.Error
 	return errors.Is(err, redislock.ErrNotAcquired) && errors.As(err, &e) &&
-		(e.Holder.Since.IsZero() || time.Since(e.Holder.Since) < r.ttl.value/2)
+		(e.Holder.Since.IsZero() || time.Since(e.Holder.Since) < w.ttl.value/2)
 }

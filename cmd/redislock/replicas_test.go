@@ -76,7 +76,7 @@ func TestRunNeedsItsReplicas(t *testing.T) {
 func TestWaitBehindUnacknowledgedHolderEndsAsOutage(t *testing.T) {
 	t.Parallel()
 	for age, status := range map[time.Duration]int{0: 69, time.Hour: 75} {
-		r := &runner{options: newOptions(), startBy: time.Now().Add(time.Hour), outageReported: true}
+		r := &waiter{options: newOptions(), startBy: time.Now().Add(time.Hour), outageReported: true}
 		r.ttl.value = time.Hour
 		results := make(chan error, 2)
 		results <- redislock.ErrNotReplicated
@@ -88,7 +88,7 @@ func TestWaitBehindUnacknowledgedHolderEndsAsOutage(t *testing.T) {
 
 func TestLastShortTimeoutDoesNotHideMissingReplicas(t *testing.T) {
 	t.Parallel()
-	r := &runner{options: newOptions(), outageReported: true}
+	r := &waiter{options: newOptions(), outageReported: true}
 	err := r.outlastOutage(t.Context(), func() error {
 		if r.startBy.IsZero() {
 			r.startBy = time.Now().Add(time.Hour)

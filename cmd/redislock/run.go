@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,18 +22,13 @@ import (
 
 // A runner is the state of the run subcommand.
 type runner struct {
-	*options
-	names      []string
+	*waiter
 	tick       time.Time // zero without -once
-	startBy    time.Time // the end of -wait; zero unless a run with -once may wait
 	command    *exec.Cmd
-	locker     *redislock.Locker
 	supervisor *job.Supervisor
-	notices    notices
 
 	renewed        chan struct{} // signaled after each renewal
 	renewalFailing atomic.Bool   // the last renewal failed
-	outageReported bool          // outlastOutage has printed its notice
 	aborted        bool          // the job was ended for lack of a lock, with a notice
 	ctrlC          bool          // the whole process group received SIGINT
 }
@@ -45,7 +38,7 @@ func run(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
-	r := &runner{options: o, names: args.positional, renewed: make(chan struct{}, 1)}
+	r := &runner{waiter: &waiter{options: o, names: args.positional}, renewed: make(chan struct{}, 1)}
 	if o.once.given {
 		r.tick = tickAt(time.Now(), o.once.value)
 		if o.wait.given && !o.try {
@@ -55,7 +48,7 @@ func run(o *options, args arguments) error {
 	if r.command, err = lookPath(line); err != nil {
 		return err
 	}
-	r.metadata = cmp.Or(r.metadata, defaultMetadata(r.command))
+	r.metadata = cmp.Or(r.metadata, defaultMetadata(filepath.Base(line[0])))
 	// A notice written to a closed pipe must not end this process.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
 	warnOfCommandAmongNames(args)
@@ -111,27 +104,12 @@ func lookPath(line []string) (*exec.Cmd, error) {
 	return nil, withStatus(statusNotExecutable, fmt.Errorf("%s: %w", maskPassword(line[0]), maskPath(errors.Unwrap(err))))
 }
 
-// defaultMetadata identifies this holder. It omits the command's arguments,
-// which may contain secrets.
-func defaultMetadata(command *exec.Cmd) string {
-	host, err := os.Hostname()
-	if err != nil {
-		host = "unknown"
-	}
-	return fmt.Sprintf("%s/%d %s", host, os.Getpid(), filepath.Base(command.Args[0]))
-}
-
 // run acquires the locks, runs the job and releases them.
-func (r *runner) run() (err error) {
-	interrupted, stopSignals := r.interruptible()
+func (r *runner) run() error {
+	interrupted, stopSignals := interruptible(r.supervisor.Signals())
 	defer stopSignals()
-	r.locker, err = r.servers.connect(interrupted, r.ttl.value, r.outlastOutage,
-		redislock.WithObserver(r.observe), redislock.WithLogger(slog.New(noticeHandler{r})))
-	if err == nil {
-		err = r.checkNesting(interrupted)
-	}
-	if err != nil {
-		return cmp.Or(context.Cause(interrupted), err)
+	if err := r.connect(interrupted, redislock.WithObserver(r.observe)); err != nil {
+		return err
 	}
 
 	ctx, stopWatching := r.watchCredentials(interrupted)
@@ -146,7 +124,7 @@ func (r *runner) run() (err error) {
 		hold = r.holdForTick
 	}
 	var result error
-	err = hold(ctx, func(held context.Context, locks []*redislock.Lock) bool {
+	err := hold(ctx, func(held context.Context, locks []*redislock.Lock) bool {
 		stopWaiting()
 		if ctx.Err() == nil {
 			result = r.supervise(held, locks)
@@ -173,7 +151,7 @@ func (r *runner) run() (err error) {
 		return withStatus(statusLost,
 			fmt.Errorf("the lock ended before the command, which may have run together with another: %w", err))
 	case err != nil:
-		r.notices.addf("the release failed, so the name may stay taken for %s: %v", formatDuration(max(r.ttl.value, r.minHold.value)), err)
+		r.warnOfFailedRelease(err)
 	}
 	return result
 }
@@ -195,96 +173,4 @@ func (r *runner) holdAll(ctx context.Context, work work) error {
 
 func isLoss(err error) bool {
 	return errors.Is(err, redislock.ErrLost) || errors.Is(err, redislock.ErrNotHeld)
-}
-
-func (r *runner) acquireOptions() []redislock.AcquireOption {
-	opts := []redislock.AcquireOption{redislock.WithMetadata(r.metadata), redislock.WithMinHold(r.minHold.value)}
-	switch {
-	case r.try:
-		opts = append(opts, redislock.WithWait(0))
-	case !r.startBy.IsZero():
-		opts = append(opts, redislock.WithWait(max(time.Until(r.startBy), 0)))
-	case r.wait.given:
-		opts = append(opts, redislock.WithWait(r.wait.value))
-	}
-	switch {
-	case r.limit > 0:
-		opts = append(opts, redislock.WithLimit(r.limit))
-	case r.shared:
-		opts = append(opts, redislock.WithShared())
-	}
-	return opts
-}
-
-// interruptible returns a context that a terminating signal cancels, until stop
-// is called. The cause is the error to exit with.
-func (r *runner) interruptible() (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	stopped := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for {
-			select {
-			case s := <-r.supervisor.Signals():
-				if s.Terminates() {
-					cancel(signalExit(s.Number, s.ToGroup))
-				}
-			case <-stopped:
-				return
-			}
-		}
-	})
-	return ctx, sync.OnceFunc(func() {
-		close(stopped)
-		wg.Wait()
-	})
-}
-
-func (r *runner) acquireError(err error) error {
-	if statusOf(err) != statusTaken {
-		return r.servers.explain(err)
-	}
-	if holder := r.describeBlocker(); holder != "" {
-		err = errors.New(holder)
-	}
-	return r.takenError(err)
-}
-
-// takenError returns the result of a run that found a name taken. With -E 0
-// that is routine, and a message would make cron send mail.
-func (r *runner) takenError(reason error) error {
-	if r.takenStatus == statusOK {
-		reason = nil
-	}
-	return withStatus(r.takenStatus, reason)
-}
-
-// announceWait tells a user at a terminal what run is waiting for.
-func (r *runner) announceWait() {
-	if !isTerminal(os.Stderr) {
-		return
-	}
-	if holder := r.describeBlocker(); holder != "" {
-		r.notices.addf("waiting: %s", holder)
-	}
-}
-
-// describeBlocker describes the first name that keeps run waiting, or returns
-// "".
-func (r *runner) describeBlocker() string {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	var behindOthers string
-	for _, name := range r.names {
-		info, err := r.locker.Inspect(ctx, name)
-		hasRoom := r.shared && info.Shared && !info.Revoked && (r.limit == 0 || info.Holders < r.limit)
-		switch {
-		case err != nil, !info.Held:
-		case !hasRoom:
-			return describeLock(info)
-		case info.Waiters > 0 && behindOthers == "":
-			behindOthers = describeLock(info) + "; waiters that came earlier go first"
-		}
-	}
-	return behindOthers
 }

@@ -22,13 +22,13 @@ const (
 // The library's waiter outlasts rejected credentials, because a program can
 // renew them. This process cannot renew its environment. Waiting on, it would
 // look like a standby to its service manager, and never take over.
-func (r *runner) watchCredentials(parent context.Context) (_ context.Context, stop func()) {
+func (w *waiter) watchCredentials(parent context.Context) (_ context.Context, stop func()) {
 	ctx, giveUp := context.WithCancelCause(parent)
 	watching, stopWatching := context.WithCancel(parent)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := r.awaitRejection(watching); watching.Err() == nil {
-			giveUp(fmt.Errorf("gave up waiting, since the credentials have been rejected for %s: %w", &r.ttl, err))
+		if err := w.awaitRejection(watching); watching.Err() == nil {
+			giveUp(fmt.Errorf("gave up waiting, since the credentials have been rejected for %s: %w", &w.ttl, err))
 		}
 	})
 	return ctx, func() {
@@ -40,8 +40,8 @@ func (r *runner) watchCredentials(parent context.Context) (_ context.Context, st
 // awaitRejection returns a rejection that has lasted for one TTL, or nil when
 // ctx ends. Only a reply resets the clock: a server that refuses a certificate
 // often resets the connection before its reason can be read.
-func (r *runner) awaitRejection(ctx context.Context) error {
-	pause := min(max(r.ttl.value/3, minCredentialsPause), maxCredentialsPause)
+func (w *waiter) awaitRejection(ctx context.Context) error {
+	pause := min(max(w.ttl.value/3, minCredentialsPause), maxCredentialsPause)
 	var since time.Time
 	for {
 		select {
@@ -49,15 +49,15 @@ func (r *runner) awaitRejection(ctx context.Context) error {
 			return nil
 		case <-time.After(pause):
 		}
-		switch err := r.tryCredentials(ctx); {
+		switch err := w.tryCredentials(ctx); {
 		case err == nil:
 			since = time.Time{}
 		case !isRejection(err):
 		case since.IsZero():
 			since = time.Now()
-			r.notices.addf("the credentials are rejected; giving up in %s unless that changes: %v",
-				&r.ttl, r.servers.withLockName(err))
-		case time.Since(since) >= r.ttl.value:
+			w.notices.addf("the credentials are rejected; giving up in %s unless that changes: %v",
+				&w.ttl, w.servers.withLockName(err))
+		case time.Since(since) >= w.ttl.value:
 			return err
 		}
 	}
@@ -66,14 +66,14 @@ func (r *runner) awaitRejection(ctx context.Context) error {
 // tryCredentials makes a request on the waiter's own connections, which stay
 // logged in after a password has changed. It returns nil if enough servers
 // reply.
-func (r *runner) tryCredentials(ctx context.Context) error {
-	names := r.names[:1]
-	if r.servers.cluster { // each name may be on another node
-		names = r.names
+func (w *waiter) tryCredentials(ctx context.Context) error {
+	names := w.names[:1]
+	if w.servers.cluster { // each name may be on another node
+		names = w.names
 	}
 	for _, name := range names {
 		var quorum interface{ Heard() bool }
-		if _, err := r.locker.Inspect(ctx, name); err != nil && !(errors.As(err, &quorum) && quorum.Heard()) {
+		if _, err := w.locker.Inspect(ctx, name); err != nil && !(errors.As(err, &quorum) && quorum.Heard()) {
 			return err
 		}
 	}
