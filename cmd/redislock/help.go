@@ -27,7 +27,9 @@ command exits. It renews the lease in the background.
   redislock run -wait 10m db:a db:b -- sh -c 'dump a && dump b'
 
 While run waits, it outlasts an outage of Redis, and reports it. It exits with
-69 once its credentials have been rejected for as long as -ttl.
+69 once its credentials have been rejected for as long as -ttl. It says once
+whom it waits for if $CI is set, or if standard error is a terminal or systemd's
+journal.
 
 With -once, machines share a crontab line. The name identifies the job: two jobs
 under one name complete each other's ticks. The tick is the start of run,

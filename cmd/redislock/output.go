@@ -8,6 +8,7 @@ import (
 	"sync"
 	"unicode"
 
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 )
 
@@ -49,6 +50,19 @@ func (n *notices) flush() {
 }
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+
+// wantsProgress reports whether standard error goes to a person or a log, where
+// silence looks like a hang. Under cron, any output would be mailed.
+func wantsProgress() bool {
+	return isTerminal(os.Stderr) || os.Getenv("CI") != "" || isJournal(os.Stderr)
+}
+
+// isJournal reports whether f is connected to systemd's journal. The variable
+// alone does not tell, since a cron daemon may pass on its own.
+func isJournal(f *os.File) bool {
+	var stat unix.Stat_t
+	return unix.Fstat(int(f.Fd()), &stat) == nil && os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", stat.Dev, stat.Ino)
+}
 
 func printJSON(v any) error {
 	e := json.NewEncoder(os.Stdout)

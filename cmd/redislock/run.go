@@ -113,9 +113,12 @@ func (r *runner) run() error {
 	}
 
 	ctx, stopWatching := r.watchCredentials(interrupted)
-	announce := time.AfterFunc(time.Second, r.announceWait)
+	stopAnnouncing := func() {}
+	if wantsProgress() && !r.try {
+		stopAnnouncing = r.announceWait()
+	}
 	stopWaiting := func() {
-		announce.Stop()
+		stopAnnouncing()
 		stopWatching()
 		stopSignals()
 	}

@@ -110,14 +110,24 @@ func (w *waiter) takenError(reason error) error {
 	return withStatus(w.takenStatus, reason)
 }
 
-// announceWait tells a user at a terminal what run is waiting for.
-func (w *waiter) announceWait() {
-	if !isTerminal(os.Stderr) {
-		return
-	}
-	if holder := w.describeBlocker(); holder != "" {
-		w.notices.addf("waiting: %s", holder)
-	}
+// announceWait says once whom w waits for, if the wait lasts a second. The wait
+// is over when stop is called.
+func (w *waiter) announceWait() (stop func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	go func() {
+		for { // a look may fail, or fall between two holders
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Second):
+			}
+			if holder := w.describeBlocker(); holder != "" && ctx.Err() == nil {
+				w.notices.addf("waiting: %s", holder)
+				return
+			}
+		}
+	}()
+	return stop
 }
 
 // describeBlocker describes the first name that keeps w waiting, or returns "".
