@@ -33,6 +33,19 @@ func subcommands() []subcommand {
 			flags: flags{(*options).leaseFlags, (*options).runFlags}, likeFlock: true, takesNames: true, maxArgs: -1, run: run,
 		},
 		{
+			name: "acquire", args: "-ttl DURATION -file FILE NAME", summary: "take a lock for the later steps of a pipeline", description: aboutAcquire,
+			flags:      flags{(*options).fixedTTLFlag, (*options).fileFlag, (*options).waitFlags, (*options).holderFlags},
+			takesNames: true, minArgs: 1, maxArgs: 1, run: acquire,
+		},
+		{
+			name: "extend", args: "-ttl DURATION -file FILE NAME", summary: "set the lease of a lock from acquire", description: aboutExtend,
+			flags: flags{(*options).fixedTTLFlag, (*options).fileFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: extend,
+		},
+		{
+			name: "release", args: "-file FILE NAME", summary: "free a lock from acquire", description: aboutRelease,
+			flags: flags{(*options).fileFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: release,
+		},
+		{
 			name: "ls", alias: "list", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,
 			flags: flags{(*options).jsonFlag}, maxArgs: 1, run: list,
 		},

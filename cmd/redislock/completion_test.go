@@ -18,7 +18,12 @@ func TestCompletion(t *testing.T) {
 	for line, want := range map[string]string{
 		"redislock s":                      "show",
 		"redislock -cl":                    "-cluster",
-		"redislock -cluster re":            "revoke",
+		"redislock -cluster re":            "release revoke",
+		"redislock acq":                    "acquire",
+		"redislock acquire -":              "-cacert -cert -cluster -file -key -limit -metadata -node-timeout -prefix -redis -replicas -sentinel -shared -try -ttl -wait",
+		"redislock extend -t":              "-ttl",
+		"redislock release -file ":         "",
+		"redislock release -file f ord":    "order:42",
 		"redislock run -m":                 "-max-hold -metadata -min-hold",
 		"redislock run --non":              "--nonblock --nonblocking",
 		"redislock run --timeout ":         "",

@@ -96,7 +96,40 @@ name. -e, -c, -n with -w, and these long forms allow only one name.`
   127      the command was not found
   128 + n  signal n ended the command or the wait
 
-The other subcommands exit with 0, 64 or 69, or with 1 as their help describes.`
+The other subcommands exit with 0, 64 or 69, or as their help describes.`
+
+	aboutAcquire = `acquire waits like run, and says once whom it waits for. It then creates FILE
+and exits. The name stays taken until release, or until the lease ends. Prefer
+run where one command suffices.
+
+  redislock acquire -ttl 1h -wait 30m -file staging.lock staging
+  redislock extend -ttl 1h -file staging.lock staging
+  redislock release -file staging.lock staging
+
+Nothing renews the lease or stops the work, so the timeouts of the steps must
+add up to less than -ttl.
+
+FILE must not exist, so give each pipeline its own. It sets LOCK_TOKEN and
+LOCK_FENCE, and a shell can source it. A copy works on another machine. Keep it
+secret: it is enough to release the lock.
+
+The status is 75 if the name is taken, or if the lock is lost before acquire is
+done. It is 128 + n after signal n. A failed acquire releases the lock and
+leaves no file. If it is killed before FILE exists, the name stays taken for at
+most 30s.`
+
+	aboutExtend = `The lease then ends after -ttl, even if that is sooner than before. FILE does not
+change, so its copies stay valid.
+
+The status is 74 if the lock has expired or was taken away. Stop the work then,
+since it may overlap another holder's. A missing FILE is status 64.`
+
+	aboutRelease = `release frees the lock, and then deletes FILE. Without FILE it exits with 0, so a
+cleanup step can call it even if acquire has failed.
+
+The status is 74 if the token no longer holds the name: the work may have
+overlapped another holder's. After any failure FILE stays, so status 69 allows a
+retry. That retry exits with 74 if the first attempt did free the lock.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
 Names do not include the prefix. The table shortens long metadata. With -json

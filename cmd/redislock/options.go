@@ -19,16 +19,18 @@ type options struct {
 	servers servers
 
 	ttl, wait, grace    duration
+	fixedTTL            duration // the -ttl of acquire and extend
 	minHold, maxHold    duration
 	once, maxAge        duration
 	try, shared         bool
 	limit, takenStatus  int
 	metadata, shellLine string
+	file                string
 	json, yes, man      bool
 }
 
 func newOptions() *options {
-	return &options{servers: servers{prefix: "lock:", nodeTimeout: duration{min: time.Millisecond}}}
+	return &options{servers: servers{prefix: "lock:", nodeTimeout: duration{min: time.Millisecond}}, takenStatus: statusTaken}
 }
 
 // serverFlags defines the global flags. They default to their current values,
@@ -50,7 +52,8 @@ func (o *options) serverFlags(flags *flag.FlagSet) {
 	flags.StringVar(&c.certFile, "cert", c.certFile, "present the client certificate in this PEM `FILE`")
 	flags.StringVar(&c.keyFile, "key", c.keyFile, "read the private key for -cert from `FILE` (default: the -cert file)")
 	flags.Func("replicas", "count a lease only once `N` replicas have acknowledged it; with fewer,\n"+
-		"nothing is granted and held locks run out. For run and check; not on a quorum.", s.setReplicas)
+		"nothing is granted and held locks run out. For run, acquire, extend and check;\n"+
+		"not on a quorum.", s.setReplicas)
 	flags.Var(&s.nodeTimeout, "node-timeout", "wait at most `DURATION` for each server of a quorum\n"+
 		"(default: a tenth of -ttl, at most 500ms, and more if all are slow)")
 }
@@ -60,13 +63,16 @@ func (o *options) leaseFlags(flags *flag.FlagSet) {
 	o.ttl = duration{value: defaultTTL, min: redislock.MinTTL}
 	flags.Var(&o.ttl, "ttl", "lease `DURATION`: how long the names stay taken if this machine dies.\n"+
 		"The lease is renewed each time a third of it has passed.")
+	o.waitFlags(flags)
+}
+
+func (o *options) waitFlags(flags *flag.FlagSet) {
 	flags.Var(&o.wait, "wait", "wait at most `DURATION` for names that are taken (default: no limit)")
 	flags.BoolVar(&o.try, "try", false, "do not wait")
 }
 
 func (o *options) runFlags(flags *flag.FlagSet) {
 	o.grace = duration{value: defaultGrace}
-	o.takenStatus = statusTaken
 	flags.Var(&o.minHold, "min-hold", "keep the names for at least `DURATION`, even if the command exits sooner")
 	flags.Var(&o.maxHold, "max-hold", "end the command and its descendants `DURATION` after the lock was granted,\n"+
 		"and exit with 124 (default: no limit)")
@@ -74,6 +80,10 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 	flags.Var(&o.once, "once", "complete the command once among all runs of this name that start in the\n"+
 		"same `PERIOD`; use 1m in a crontab, and put pipes, && and > into a script")
 	flags.Var(&o.grace, "grace", "allow at most `DURATION` between SIGTERM and SIGKILL")
+	o.holderFlags(flags)
+}
+
+func (o *options) holderFlags(flags *flag.FlagSet) {
 	flags.StringVar(&o.metadata, "metadata", "", "describe the holder to others with `TEXT` (default: host/pid command)")
 	flags.BoolFunc("shared", "take shared (read) locks, which exclude only exclusive holders", o.setShared)
 	flags.Func("limit", "take shared locks with at most `N` holders each; not on a quorum", func(text string) (err error) {
@@ -83,6 +93,16 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 		o.shared = true
 		return nil
 	})
+}
+
+// fixedTTLFlag defines the -ttl of a lock that nothing renews.
+func (o *options) fixedTTLFlag(flags *flag.FlagSet) {
+	o.fixedTTL = duration{min: redislock.MinTTL}
+	flags.Var(&o.fixedTTL, "ttl", "keep the name for `DURATION` from now; nothing renews this lease (required)")
+}
+
+func (o *options) fileFlag(flags *flag.FlagSet) {
+	flags.StringVar(&o.file, "file", "", "the `FILE` in which acquire stores the lock's token (required)")
 }
 
 // setShared parses -shared. Turning it off also drops an earlier -limit.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/signal"
 	"strings"
 	"sync"
 	"unicode"
@@ -48,6 +49,9 @@ func (n *notices) flush() {
 		<-n.last
 	}
 }
+
+// surviveClosedPipe keeps a notice that nobody reads from ending this process.
+func surviveClosedPipe() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) }
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 

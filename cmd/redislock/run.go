@@ -8,13 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/redislock/redislock"
 	"github.com/redislock/redislock/cmd/redislock/internal/job"
@@ -49,8 +46,7 @@ func run(o *options, args arguments) error {
 		return err
 	}
 	r.metadata = cmp.Or(r.metadata, defaultMetadata(filepath.Base(line[0])))
-	// A notice written to a closed pipe must not end this process.
-	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
+	surviveClosedPipe()
 	warnOfCommandAmongNames(args)
 	if r.supervisor, err = job.NewSupervisor(); err != nil {
 		return withStatus(statusNotExecutable, err)
@@ -114,7 +110,7 @@ func (r *runner) run() error {
 
 	ctx, stopWatching := r.watchCredentials(interrupted)
 	stopAnnouncing := func() {}
-	if wantsProgress() && !r.try {
+	if wantsProgress() {
 		stopAnnouncing = r.announceWait()
 	}
 	stopWaiting := func() {
@@ -154,7 +150,7 @@ func (r *runner) run() error {
 		return withStatus(statusLost,
 			fmt.Errorf("the lock ended before the command, which may have run together with another: %w", err))
 	case err != nil:
-		r.warnOfFailedRelease(err)
+		r.warnOfFailedRelease(err, max(r.ttl.value, r.minHold.value))
 	}
 	return result
 }

@@ -39,6 +39,8 @@ func (s *servers) String() string {
 	return strings.Join(all, " ")
 }
 
+func (s *servers) isQuorum() bool { return len(s.addresses) > 1 && !s.cluster && s.sentinel == "" }
+
 // locker returns a Locker for a subcommand that holds no lock.
 func (s *servers) locker() (*redislock.Locker, error) {
 	return s.connect(context.Background(), defaultTTL, noRetry)

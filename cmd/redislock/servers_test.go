@@ -22,7 +22,7 @@ func urlsOf(userinfo string, servers []*redisserver.Server) string {
 	return strings.Join(urls, " ")
 }
 
-// requireWorks checks that run, ls, show and last work on a deployment.
+// requireWorks checks that the subcommands work on a deployment.
 func requireWorks(t *testing.T, url string, flags ...string) {
 	t.Helper()
 	with := func(args ...string) *process { return invoke(t, url, append(flags, args...)...) }
@@ -33,6 +33,13 @@ func requireWorks(t *testing.T, url string, flags ...string) {
 	require.Equal(t, 1, with("show", "order:1").wait(), "the lock was released")
 	require.Zero(t, with("run", oneTick, "job", "--", "true").wait())
 	require.Equal(t, epoch, with("last", "job").stdout.String())
+
+	file := "-file=" + filepath.Join(t.TempDir(), "lock")
+	require.Zero(t, with("acquire", "-ttl=1h", file, "steps").wait())
+	require.Zero(t, with("extend", "-ttl=3h", file, "steps").wait())
+	require.Regexp(t, `\nsteps .* (3h|2h59m)`, with("ls").stdout.String())
+	require.Zero(t, with("release", file, "steps").wait())
+	require.Equal(t, 1, with("show", "steps").wait())
 }
 
 func TestUnixSocket(t *testing.T) {

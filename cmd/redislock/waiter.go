@@ -113,6 +113,9 @@ func (w *waiter) takenError(reason error) error {
 // announceWait says once whom w waits for, if the wait lasts a second. The wait
 // is over when stop is called.
 func (w *waiter) announceWait() (stop func()) {
+	if w.try { // Redis may be slow, but nobody is waited for
+		return func() {}
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
 		for { // a look may fail, or fall between two holders
@@ -149,6 +152,6 @@ func (w *waiter) describeBlocker() string {
 	return behindOthers
 }
 
-func (w *waiter) warnOfFailedRelease(err error) {
-	w.notices.addf("the release failed, so the name may stay taken for %s: %v", formatDuration(max(w.ttl.value, w.minHold.value)), err)
+func (w *waiter) warnOfFailedRelease(err error, lease time.Duration) {
+	w.notices.addf("the release failed, so the name may stay taken for %s: %v", formatDuration(lease), err)
 }

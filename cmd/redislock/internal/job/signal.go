@@ -42,6 +42,18 @@ func catchSignals(signals []os.Signal) chan os.Signal {
 	return c
 }
 
+// Interrupts catches the signals that ask a process to exit, and delivers the
+// first. It is for a process without a Supervisor. Lacking a witness, it assumes
+// that a signal went to the whole group if that is in the foreground.
+func Interrupts() <-chan Signal {
+	caught, first := catchSignals(terminating), make(chan Signal, 1)
+	go func() {
+		number := (<-caught).(unix.Signal)
+		first <- Signal{Number: number, ToGroup: openTerminal().foreground() == unix.Getpgrp()}
+	}()
+	return first
+}
+
 // witnessWait is how long the witness waits for its copy of a signal.
 const witnessWait = 50 * time.Millisecond
 
