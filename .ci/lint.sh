@@ -53,6 +53,8 @@ step_errorlint() {
 	in_modules "$(modules)" go vet -vettool="$(tool "$ERRORLINT")" ./...
 }
 
+# step_workflow also checks the manual's example. An empty file would fail.
 step_workflow() {
-	"$(tool "$ACTIONLINT")" .github/workflows/*.yml
+	awk '/^```/ { inside = /yaml/; next } inside' docs/command.md >"$tmp/example.yml"
+	"$(tool "$ACTIONLINT")" .github/workflows/*.yml "$tmp/example.yml"
 }

@@ -19,7 +19,7 @@ func docBlock(t *testing.T, substr string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/command.md")
 	require.NoError(t, err)
-	for _, block := range regexp.MustCompile("(?ms)^```(?:sh|ini)?\n(.*?)^```").FindAllStringSubmatch(string(text), -1) {
+	for _, block := range regexp.MustCompile("(?ms)^```(?:sh|ini|yaml)?\n(.*?)^```").FindAllStringSubmatch(string(text), -1) {
 		if strings.Contains(block[1], substr) {
 			return block[1]
 		}
@@ -228,6 +228,50 @@ func TestDocsUnitFile(t *testing.T) {
 	require.NoError(t, active.Process.Signal(syscall.SIGTERM))
 	standby.waitFor(&standby.stdout, "ready")
 	require.Equal(t, setting("SuccessExitStatus"), strconv.Itoa(active.wait()))
+}
+
+// One pipeline deploys, one is canceled while it waits, and one takes over and
+// fails. As in GitHub Actions, each step is a script, and the last always runs.
+func TestDocsWorkflow(t *testing.T) {
+	t.Parallel()
+	requirePrograms(t, "bash")
+	workflow := docBlock(t, "runs-on:")
+	steps := regexp.MustCompile(`(?m)^[ -]+run: (.*)$`).FindAllStringSubmatch(workflow, -1)
+	require.Len(t, steps, 3)
+	require.Contains(t, workflow, "- if: always()\n        run: "+steps[2][1])
+	limits := regexp.MustCompile(`(?s)-ttl (\w+).*timeout-minutes: (\d+)`).FindStringSubmatch(workflow)
+	ttl, err := parseDuration(limits[1])
+	require.NoError(t, err)
+	timeout, err := parseDuration(limits[2] + "m")
+	require.NoError(t, err)
+	require.Less(t, timeout, ttl)
+
+	url := startMiniredis(t)
+	newRunner := func(deploy string) func(step int) *process {
+		dir := t.TempDir()
+		writeScript(t, dir, "deploy.sh", "#!/bin/sh\n"+deploy)
+		return func(step int) *process {
+			script := writeScript(t, dir, "step", steps[step][1]+"\n")
+			return startShell(t, url, dir, "RUNNER_TEMP=$PWD exec bash -e "+script)
+		}
+	}
+	first, canceled, failing := newRunner("redislock show staging"), newRunner(""), newRunner("exit 3")
+	require.Zero(t, first(0).wait())
+
+	waiting := canceled(0)
+	waitForQueue(t, url, "staging")
+	require.NoError(t, waiting.Process.Signal(syscall.SIGINT)) // only the step's shell gets it
+	require.Equal(t, 130, waiting.wait())
+	require.Zero(t, canceled(2).wait())
+
+	waiting = failing(0)
+	waitForQueue(t, url, "staging")
+	require.Zero(t, first(1).wait(), "the name is taken during the deploy")
+	require.Zero(t, first(2).wait())
+	require.Zero(t, waiting.wait(), "%s", &waiting.stderr)
+	require.Equal(t, 3, failing(1).wait())
+	require.Zero(t, failing(2).wait())
+	require.Equal(t, statusFree, invoke(t, url, "show", "staging").wait())
 }
 
 func TestDocsIgnoredSIGPIPE(t *testing.T) {
