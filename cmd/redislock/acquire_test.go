@@ -202,6 +202,17 @@ func TestAcquireGivesSlowServerTheFullLease(t *testing.T) {
 	s.requireLease(time.Hour)
 }
 
+func TestFrozenServerDoesNotUseUpShortLease(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, redisserver.StartMany(t, 3)...)
+	view, relays := s.behindRelays()
+	relays[2].Always(withArgument("lock:a"), redisserver.SwallowRequest)
+	for _, subcommand := range []string{"acquire", "extend"} {
+		view.exits(0, subcommand+" -ttl "+shortLease.String()+" -file f a")
+		s.requireHolder("f")
+	}
+}
+
 func TestStepsRejectBadUsageWithoutTraffic(t *testing.T) {
 	t.Parallel()
 	server := startMock(t, nil)

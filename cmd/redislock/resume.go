@@ -43,8 +43,11 @@ func (o *options) spread(ctx context.Context, locker *redislock.Locker, lock *re
 	if !o.servers.isQuorum() {
 		return nil
 	}
-	o.servers.drain(locker)
-	defer o.servers.drain(locker)
+	// A frozen server must not use up a short lease.
+	patience, cancel := context.WithTimeout(ctx, o.fixedTTL.value/10)
+	defer cancel()
+	o.servers.drainUntil(patience, locker)
+	defer o.servers.drainUntil(patience, locker)
 	return lock.Extend(ctx, o.fixedTTL.value)
 }
 

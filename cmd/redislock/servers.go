@@ -173,8 +173,11 @@ func (s *servers) clusterClient() (*redis.ClusterClient, error) {
 
 // drain waits for the releases and withdrawals that run in the background.
 // Exiting before them would leave a name taken until its lease ends.
-func (s *servers) drain(locker *redislock.Locker) {
-	ctx, cancel := context.WithTimeout(context.Background(), max(2*time.Second, 2*s.nodeTimeout.value))
+func (s *servers) drain(locker *redislock.Locker) { s.drainUntil(context.Background(), locker) }
+
+// drainUntil is like drain, but also returns when ctx ends.
+func (s *servers) drainUntil(ctx context.Context, locker *redislock.Locker) {
+	ctx, cancel := context.WithTimeout(ctx, max(2*time.Second, 2*s.nodeTimeout.value))
 	defer cancel()
 	_ = locker.Drain(ctx) // what is left on an unreachable server expires
 }
