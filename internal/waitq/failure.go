@@ -139,13 +139,13 @@ func (q *Queue) lastReply(w *Waiter) (contended bool, outage error) {
 }
 
 // newOutage returns the current outage if w waits through it and it has yet to be
-// logged. A single dropped connection does not count. Nor does a new call's
-// attempt just before its deadline, which may have cut the attempt short.
+// logged. A single dropped connection does not count. Nor does an attempt that
+// failed just before its waiter's deadline, which may have cut it short.
 func (q *Queue) newOutage(w *Waiter, now time.Time) error {
 	f := &q.failures
 	dropped := failure.MaybeCollateral(f.outage) || failure.MaybeDeadConn(f.outage)
-	waits := q.contended || w.outlasts(f.outage, now) && !w.expired(now.Add(retry.MinBackoff))
-	if f.outage == nil || f.warned || !waits || dropped && f.count == 1 {
+	waits := q.contended || w.outlasts(f.outage, now)
+	if f.outage == nil || f.warned || !waits || dropped && f.count == 1 || f.waiter.expired(now.Add(retry.MinBackoff)) {
 		return nil
 	}
 	f.warned = true
