@@ -38,6 +38,16 @@ func (i info) replicas() int {
 	return n
 }
 
+// usesOtherDatabases reports whether a database other than 0 has keys.
+func (i info) usesOtherDatabases() bool {
+	for name, value := range i {
+		if name != "db0" && strings.HasPrefix(value, "keys=") {
+			return true
+		}
+	}
+	return false
+}
+
 // writesWhenCutOff reports whether the server is a primary that would go on
 // accepting writes after a partition has replaced it. A cluster node stops by
 // itself. A sole replica is left out, since either remedy would then stop all

@@ -75,8 +75,10 @@ func (c *check) checkReplay(ctx context.Context) {
 		{"zadd", other, 0, 0}, {"zrem", other, 0}, {"zpopmin", other},
 		{"hset", other, 0, 0}, {"hdel", other, 0},
 	}
-	// After 7.0, servers also check SELECT, and would put the locks into database 0.
-	if d, _ := transport.Detect(c.Client); d.Options != nil && d.Options.DB != 0 && !strings.HasPrefix(c.info["redis_version"], "7.0.") {
+	// After 7.0, servers also check SELECT, and would put the locks into database 0,
+	// or into that of the last plain write.
+	d, _ := transport.Detect(c.Client)
+	if d.Options != nil && (d.Options.DB != 0 || c.info.usesOtherDatabases()) && !strings.HasPrefix(c.info["redis_version"], "7.0.") {
 		replayed = append(replayed, []any{"select", d.Options.DB})
 	}
 	for _, command := range replayed {
@@ -87,7 +89,8 @@ func (c *check) checkReplay(ctx context.Context) {
 		if reply != "OK" {
 			c.report(codePersistence, "the server replays its append-only file as the default user, who is denied %q for locks, "+
 				"so a lock can have two holders after a restart; once nothing logs in as that user, "+
-				"run ACL SETUSER default off ~* &* +@all, and replace that user's rules in redis.conf or the aclfile", command[0])
+				"run ACL SETUSER default off ~* &* +@all, and replace that user's rules in redis.conf or the aclfile; "+
+				"some recent patch releases have mended the replay, but Check cannot tell", command[0])
 			return
 		}
 	}

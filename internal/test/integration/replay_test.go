@@ -66,7 +66,9 @@ func TestServerCheckReportsLocksThatRestartWouldDrop(t *testing.T) {
 			if lk := redislock.New(server.Client(t)); survives {
 				requireNoFindings(t, lk)
 			} else {
-				assert.Contains(t, soleFinding(t, lk, "persistence").Message, "ACL SETUSER default "+documentedDefaultUser(t)+",")
+				advice := soleFinding(t, lk, "persistence").Message
+				assert.Contains(t, advice, "ACL SETUSER default "+documentedDefaultUser(t)+",")
+				assert.Contains(t, advice, "patch releases")
 				server.Do(t, "ACL", "SETUSER", "default", "off", "~*", "&*", "+@all")
 				requireNoFindings(t, lk)
 			}
@@ -74,20 +76,37 @@ func TestServerCheckReportsLocksThatRestartWouldDrop(t *testing.T) {
 	}
 }
 
-// Without SELECT, some servers replay every write into database 0.
+// Without SELECT, some servers replay a script's writes into the database of the
+// last plain write, or into database 0.
 func TestServerCheckReportsLocksThatRestartWouldMove(t *testing.T) {
 	t.Parallel()
-	server := redisserver.Start(t, redisserver.WithPersistence(), redisserver.WithDefaultUser("off ~* +@write"))
-	otherDB := func(o *redis.Options) { o.DB = 1 }
-	hold(t, redislock.New(server.Client(t, otherDB)), "a", time.Hour).Detach()
-	server.Kill()
-	server.Restart()
+	inDB := func(db int) func(*redis.Options) { return func(o *redis.Options) { o.DB = db } }
+	for name, c := range map[string]struct {
+		rules            string
+		locks, otherKeys int // their databases
+	}{
+		"locks in another database": {"off ~* +@write", 1, 0},
+		"keys in another database":  {"off ~* +@all -select", 0, 1},
+		"one database":              {"off ~* +@all -select", 0, 0},
+		"the advised rules":         {documentedDefaultUser(t), 0, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := redisserver.Start(t, redisserver.WithPersistence(), redisserver.WithDefaultUser(c.rules))
+			require.NoError(t, server.Client(t, inDB(c.otherKeys)).Set(t.Context(), "other", 0, 0).Err())
+			hold(t, redislock.New(server.Client(t, inDB(c.locks))), "a", time.Hour).Detach()
+			server.Kill()
+			server.Restart()
 
-	client := server.Client(t, otherDB)
-	if lk := redislock.New(client); client.Exists(t.Context(), keyOf("a")).Val() == 1 {
-		requireNoFindings(t, lk)
-	} else {
-		assert.Contains(t, soleFinding(t, lk, "persistence").Message, `"select"`)
+			client := server.Client(t, inDB(c.locks))
+			stays := client.Exists(t.Context(), keyOf("a")).Val() == 1
+			t.Log("the lock stays:", stays)
+			if lk := redislock.New(client); stays {
+				requireNoFindings(t, lk)
+			} else {
+				assert.Contains(t, soleFinding(t, lk, "persistence").Message, `"select"`)
+			}
+		})
 	}
 }
 
