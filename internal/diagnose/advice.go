@@ -70,13 +70,13 @@ var shardsUnknown = regexp.MustCompile(`(?i)unknown subcommand.*'shards'`)
 
 // relatedRules lists the commands that need another rule than their own name.
 // Redis 6.2 reports only the container of a subcommand, and +cluster or +client
-// would allow administration.
+// would allow administration. CLUSTER SHARDS can freeze a node after a failover,
+// and go-redis reports its refusal only if CLUSTER SLOTS has failed too.
 var relatedRules = map[string]string{
 	"eval":           "+eval +evalsha",
 	"evalsha":        "+eval +evalsha",
-	"cluster":        "+cluster|slots +cluster|shards",
-	"cluster|slots":  "+cluster|slots +cluster|shards",
-	"cluster|shards": "+cluster|slots +cluster|shards",
+	"cluster":        "+cluster|slots",
+	"cluster|shards": "+cluster|slots",
 	"client":         "+client|setname",
 	"pubsub":         "+pubsub|numsub +pubsub|channels",
 }

@@ -29,7 +29,9 @@ func TestAdviceForEveryWording(t *testing.T) {
 		{"ERR ACL failure in script: User u has no permissions to run the 'time' command script: 10, on @user_script:1.", "+time"},
 		{"ERR ACL failure in script: User u has no permissions to run the 'set' command (command SET)", "+set"},
 		{"NOPERM this user has no permissions to run the 'evalsha' command or its subcommand", "+eval +evalsha"},
-		{"NOPERM this user has no permissions to run the 'cluster' command or its subcommand", "+cluster|slots +cluster|shards"},
+		{"NOPERM this user has no permissions to run the 'cluster' command or its subcommand", "+cluster|slots"},
+		{"NOPERM User u has no permissions to run the 'cluster|slots' command", "+cluster|slots"},
+		{"NOPERM User u has no permissions to run the 'cluster|shards' command", "+cluster|slots"},
 		{"NOPERM User u has no permissions to run the 'client|setname' command", "+client|setname"},
 		// A shared lock needs commands that its acquisition does not run.
 		{"ERR " + noTime + " (command HSET, HDEL, ZADD, ZSCORE or ZRANGE)", shared},

@@ -174,11 +174,13 @@ func TestServerACLOfLastReleaseSuffices(t *testing.T) {
 }
 
 // aclDenials returns the ACL log, omitting the ignored commands and the CLIENT
-// commands that go-redis sends when it connects.
+// commands that go-redis sends when it connects. It also omits CLUSTER SHARDS,
+// which Redis 6.2 logs as "cluster".
 func aclDenials(t *testing.T, client *redis.Client, ignored ...string) []any {
 	t.Helper()
 	entries, err := client.Do(t.Context(), "ACL", "LOG").Slice()
 	require.NoError(t, err)
+	ignored = slices.Concat(ignored, []string{"cluster", "cluster|shards"})
 	return slices.DeleteFunc(entries, func(entry any) bool {
 		object, _ := entry.(map[any]any)["object"].(string)
 		return strings.HasPrefix(object, "client") || slices.Contains(ignored, object)

@@ -84,16 +84,13 @@ func TestServerCheckNamesEveryMissingRule(t *testing.T) {
 		"~lock:*", "~{lock:*", "+eval", "+evalsha", "+get", "+set", "+del", "+exists", "+pexpire", "+pttl", "+time",
 		"+cluster|slots",
 	}
-	unused := []string{"resetchannels", "+ping", "+wait", "+cluster|shards", "+command"}
+	unused := []string{"resetchannels", "+ping", "+wait", "+command"}
 	for _, rule := range documentedACL(t) {
 		if slices.Contains(unused, rule) {
 			continue
 		}
 		t.Run(rule, func(t *testing.T) {
-			s.setUser(t, "app", slices.DeleteFunc(documentedACL(t), func(r string) bool {
-				// go-redis 9.24 reads the topology with either command.
-				return r == rule || rule == "+cluster|slots" && r == "+cluster|shards"
-			})...)
+			s.setUser(t, "app", slices.DeleteFunc(documentedACL(t), func(r string) bool { return r == rule })...)
 			findings, err := runCheck(t, s.locker(t))
 			if slices.Contains(fatal, rule) {
 				require.ErrorContains(t, err, rule)

@@ -65,7 +65,7 @@ func TestServerACLAdviceOfFirstAcquireSuffices(t *testing.T) {
 			case "replicas":
 				expect("app:", "a", "~* +@all -wait", "+wait")
 			case "cluster":
-				expect("app:", "a", "~* +@all -cluster", "+cluster|slots +cluster|shards")
+				expect("app:", "a", "~* +@all -cluster", "+cluster|slots")
 			}
 		})
 	}
@@ -197,8 +197,8 @@ func (s *site) compareCheckWithUse(t *testing.T, missing string) {
 	poll := redislock.WithPollInterval(20 * time.Millisecond)
 	useErr := handOver(ctx, s.locker(t, poll), s.locker(t, poll), t.Name())
 	denied := slices.ContainsFunc(s.primaries, func(server *redisserver.Server) bool {
-		// A denied PING serves its purpose, and CLUSTER SLOTS replaces SHARDS.
-		return len(aclDenials(t, server.Client(t), "ping", "cluster", "cluster|shards")) > 0
+		// A denied PING serves its purpose.
+		return len(aclDenials(t, server.Client(t), "ping")) > 0
 	})
 
 	findings, err := runCheck(t, s.locker(t))

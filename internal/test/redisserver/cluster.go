@@ -35,6 +35,19 @@ var clusterNode = withConfigs(
 	"cluster-require-full-coverage", "no",
 )
 
+// denyShards denies the default user CLUSTER SHARDS, which can loop forever just
+// after a failover. It must follow the option that sets a password.
+func denyShards(s *Server) {
+	if s.major < 7 { // it has no such command
+		return
+	}
+	password := "nopass"
+	if s.password != "" {
+		password = ">" + s.password
+	}
+	s.file += "user default on " + password + " ~* &* +@all -cluster|shards\n"
+}
+
 // A Cluster is a Redis Cluster. Each node is a Server that can be paused,
 // killed and restarted without losing its port or identity.
 //
@@ -50,10 +63,14 @@ type Cluster struct {
 // all replicas are in sync. The cluster stops when the test ends; see Start.
 //
 // By default a failed primary is replaced in about 3 s, during which the other
-// slots remain available.
+// slots remain available. A cluster with replicas denies CLUSTER SHARDS, as the
+// manual advises.
 func StartCluster(t testing.TB, primaries, replicasPerPrimary int, opts ...Option) *Cluster {
 	t.Helper()
 	opts = append([]Option{replication, clusterNode}, opts...)
+	if replicasPerPrimary > 0 {
+		opts = append(opts, denyShards)
+	}
 	c := &Cluster{nodes: StartMany(t, primaries*(1+replicasPerPrimary), opts...)}
 	c.assignSlots(t, primaries)
 	c.meet(t)
