@@ -26,10 +26,10 @@ import (
 //
 // The tick is recorded if fn returns nil and still holds the lock, even if ctx
 // has ended. fn must therefore return an error if it stops early, and must not
-// release the lock. If fn fails, loses the lock or dies with its process, the
-// next caller runs the tick. So a tick is completed once, but may be started
-// more than once. Every caller waits for the lock before it reads the record;
-// one that gives up, as with [WithWait], cannot take over.
+// release or detach the lock. If fn fails, loses the lock or dies with its
+// process, the next caller runs the tick. So a tick is completed once, but may be
+// started more than once. Every caller waits for the lock before it reads the
+// record; one that gives up, as with [WithWait], cannot take over.
 //
 // For as long as it holds the lock, Once retries reading and writing the record
 // after any error that is not known to be final. After the end of ctx, it spends

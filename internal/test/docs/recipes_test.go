@@ -194,6 +194,43 @@ func TestRecipeHandOverHasOneReceiver(t *testing.T) {
 	})
 }
 
+// Three hosts run one tick of a job that hands a lock to a quick worker.
+func TestRecipeHandOverInsideOnce(t *testing.T) {
+	for name, wantRuns := range map[string]int{"the job's lock": 3, "a second name": 1} {
+		inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+			tick, worker, runs := time.Now(), redislock.New(r.Client()), 0
+			send := func(ctx context.Context, name, token string) error {
+				return takeOver(ctx, worker, name, token, func(context.Context) error { runs++; return nil })
+			}
+			for range 3 {
+				host := redislock.New(r.Client(), redislock.WithLogger(nil))
+				_, err := host.Once(t.Context(), "report", tick, 30*time.Second, func(ctx context.Context, lock *redislock.Lock) (err error) {
+					if name == "a second name" {
+						if lock, err = host.Acquire(ctx, "report:work", 30*time.Second); err != nil {
+							return err
+						}
+					}
+					return handOver(ctx, host, lock, send)
+				})
+				require.Equal(t, wantRuns == 1, err == nil, "%s: %v", name, err)
+			}
+			require.Equal(t, wantRuns, runs, name)
+		})
+	}
+}
+
+func TestRecipeFailedWorkNeedsNewHandOver(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		locker, failed := r.Locker(), errors.New("the work failed")
+		lock, err := locker.Acquire(t.Context(), "order:42", 30*time.Second)
+		require.NoError(t, err)
+		token := lock.Detach()
+		require.ErrorIs(t, takeOver(t.Context(), locker, "order:42", token, func(context.Context) error { return failed }), failed)
+		requireFree(t, r, "order:42")
+		require.ErrorIs(t, takeOver(t.Context(), locker, "order:42", token, nil), redislock.ErrNotHeld)
+	})
+}
+
 // Unlike dash, bash would run an EXIT trap after a signal too.
 func TestPageShellRecipe(t *testing.T) {
 	for _, shell := range []string{"sh", "bash"} {
