@@ -434,8 +434,8 @@ func WithShared() AcquireOption {
 // can exceed n. A dead holder's permit returns when its lease ends.
 //
 // On a quorum the acquisition fails with [errors.ErrUnsupported], because
-// different majorities could grant too many permits. Use a second Locker on one
-// server, with that server's guarantees. WithLimit panics if n is less than 1.
+// different majorities could grant too many permits. Use n mutexes instead, as in
+// examples/recipes/permit.go. WithLimit panics if n is less than 1.
 func WithLimit(n int) AcquireOption {
 	if n < 1 {
 		panic(fmt.Sprintf("redislock: WithLimit(%d): must be at least 1", n))
