@@ -36,7 +36,7 @@ var faults = []fault{
 	{"a late renewal shortens an extended lease", "flaky,exclusive", []patch{
 		{"lua/extend.lua", "mode ~= 'shorten' and remaining >", "mode ~= 'shorten' and mode ~= 'grow' and remaining >"},
 	}},
-	{"a shorter lease counts only from the reply to Extend", "flaky,single", []patch{
+	{"a shorter Extend without a reply limits no lease", "flaky,single", []patch{
 		{"extend.go", "l.term.Shorten(ttl)", "false"},
 		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
 	}},
