@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/redislock/redislock"
 )
@@ -23,7 +24,7 @@ func extend(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
-	lock, err := locker.Resume(ctx, name, token, o.fixedTTL.value)
+	lock, err := resume(ctx, locker, name, token, func(time.Duration) time.Duration { return o.fixedTTL.value })
 	if err == nil {
 		err = o.spread(ctx, locker, lock)
 	}
@@ -34,9 +35,25 @@ func extend(o *options, args arguments) error {
 	return nil
 }
 
-// spread gives every server of a quorum the lease of -ttl, which a majority has
-// already. No renewal will follow to mend what the first request has missed: a
-// vote that came after it, or a reader that must rejoin others.
+// resume adopts the lock that token holds. ttl returns the new lease, given what
+// is left of the name's.
+//
+// It inspects the name first. On a quorum, even a Resume that fails would prolong
+// the token on a server that has kept it.
+func resume(ctx context.Context, locker *redislock.Locker, name, token string, ttl func(left time.Duration) time.Duration) (*redislock.Lock, error) {
+	info, err := locker.Inspect(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if info.Token != token && !info.Shared && !info.Revoked {
+		return nil, fmt.Errorf("%q: %w", name, redislock.ErrNotHeld)
+	}
+	return locker.Resume(ctx, name, token, ttl(info.TTL))
+}
+
+// spread extends the lock again, so that every server of a quorum has the full
+// lease. The first request can miss a server whose vote came late, or that has
+// lost a reader, and no renewal will follow.
 //
 // It must precede Detach, which stops the lock from taking more servers.
 func (o *options) spread(ctx context.Context, locker *redislock.Locker, lock *redislock.Lock) error {
@@ -63,12 +80,18 @@ func release(o *options, args arguments) error {
 		return err
 	}
 	// A release needs no replicas, but under -replicas its Resume would.
-	ctx := context.Background()
+	ctx, name := context.Background(), args.all()[0]
 	locker, err := o.servers.connect(ctx, defaultTTL, noRetry, redislock.WithStrictReplicas(0, defaultTTL))
 	if err != nil {
 		return err
 	}
-	if err := releaseToken(ctx, locker, args.all()[0], token); err != nil {
+	// This lease stays if the release fails, so it must not cut the holder short. A
+	// reader's own lease is unknown, and it gets that of the longest.
+	lock, err := resume(ctx, locker, name, token, func(left time.Duration) time.Duration { return left + defaultTTL })
+	if err == nil {
+		err = lock.Release(ctx)
+	}
+	if err != nil {
 		return o.resumeError(locker, err)
 	}
 	o.servers.drain(locker)
@@ -78,21 +101,6 @@ func release(o *options, args arguments) error {
 	return nil
 }
 
-// releaseToken frees the lock that token holds. That takes a Resume, whose lease
-// stays if the release fails. A lease just above the present one neither cuts
-// the holder short nor blocks the name for much longer.
-func releaseToken(ctx context.Context, locker *redislock.Locker, name, token string) error {
-	info, err := locker.Inspect(ctx, name)
-	if err != nil {
-		return err
-	}
-	lock, err := locker.Resume(ctx, name, token, info.TTL+defaultTTL)
-	if err != nil {
-		return err
-	}
-	return lock.Release(ctx)
-}
-
 // resumeError returns the result of an extend or release that has failed.
 func (o *options) resumeError(locker *redislock.Locker, err error) error {
 	if !isLoss(err) {
@@ -100,6 +108,7 @@ func (o *options) resumeError(locker *redislock.Locker, err error) error {
 		return o.servers.explain(err)
 	}
 	o.servers.drain(locker) // a revoked lock is freed in the background
-	return withStatus(statusLost, fmt.Errorf("the token in %q does not hold the name, so the work may have overlapped another holder's: %w",
+	return withStatus(statusLost, fmt.Errorf(
+		"cannot use the token in %q: %w; if the name, -prefix and servers are those of acquire, the work may have overlapped another holder's",
 		o.file, o.servers.withLockName(err)))
 }

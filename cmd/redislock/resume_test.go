@@ -142,3 +142,23 @@ func TestOnlyReleaseDoesWithoutReplicas(t *testing.T) {
 	s.requireFree()
 	require.Empty(t, filesIn(t, s.dir))
 }
+
+// A server that has kept a lost token is of no use to the next holder until then.
+func TestStepsDoNotProlongLostToken(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, redisserver.StartMany(t, 3)...)
+	s.exits(0, "acquire -ttl 10m -file f a")
+	s.servers[0].Do(t, "flushall")
+	s.servers[1].Do(t, "flushall")
+	requireUnchanged := func() {
+		t.Helper()
+		for _, line := range []string{"extend -ttl 5h -file f a", "release -file f a"} {
+			s.exits(74, line)
+			left := time.Duration(s.servers[2].Do(t, "pttl", "lock:a").(int64)) * time.Millisecond
+			require.LessOrEqual(t, left, 10*time.Minute, line)
+		}
+	}
+	requireUnchanged()
+	s.exits(0, "acquire -ttl 1h -file next a")
+	requireUnchanged()
+}
