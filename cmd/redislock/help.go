@@ -107,9 +107,9 @@ run where one command suffices.
   redislock release -file staging.lock staging
 
 Nothing renews the lease or stops the work, so the timeouts of the steps must
-add up to less than -ttl.
+add up to less than -ttl, counted from the last acquire or extend.
 
-FILE must not exist, so give each pipeline its own. It sets LOCK_TOKEN and
+FILE must not exist, so give each pipeline its own. FILE sets LOCK_TOKEN and
 LOCK_FENCE, and a shell can source it. A copy works on another machine. Keep it
 secret: it is enough to release the lock.
 
@@ -118,7 +118,7 @@ done. It is 128 + n after signal n. A failed acquire releases the lock and
 leaves no file. If it is killed before FILE exists, the name stays taken for at
 most 30s.`
 
-	aboutExtend = `The lease then ends after -ttl, even if that is sooner than before. FILE does not
+	aboutExtend = `extend sets the lease to -ttl from now, even if that shortens it. FILE does not
 change, so its copies stay valid.
 
 The status is 74 if the lock has expired or was taken away. Stop the work then,
@@ -129,7 +129,10 @@ cleanup step can call it even if acquire has failed.
 
 The status is 74 if the token no longer holds the name: the work may have
 overlapped another holder's. After any failure FILE stays, so status 69 allows a
-retry. That retry exits with 74 if the first attempt did free the lock.`
+retry. That retry exits with 74 if the first attempt did free the lock.
+
+A failed release can add 30s to the lease. For a shared lock, that counts from the
+longest lease of any holder.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
 Names do not include the prefix. The table shortens long metadata. With -json

@@ -79,7 +79,7 @@ func (o *options) runFlags(flags *flag.FlagSet) {
 	o.once = duration{min: time.Second}
 	flags.Var(&o.once, "once", "complete the command once among all runs of this name that start in the\n"+
 		"same `PERIOD`; use 1m in a crontab, and put pipes, && and > into a script")
-	flags.Var(&o.grace, "grace", "allow at most `DURATION` between SIGTERM and SIGKILL")
+	flags.Var(&o.grace, "grace", "allow at most `DURATION` between SIGTERM and SIGKILL when run itself ends the job")
 	o.holderFlags(flags)
 }
 
