@@ -37,7 +37,7 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	if err := checkTTL(ttl); err != nil {
 		return l.wrapErr(opExtend, err)
 	}
-	if err := l.extend(ctx, min(ttl, protocol.MaxLease)); err != nil {
+	if err := l.extend(ctx, min(ttl, protocol.MaxLease), 0); err != nil {
 		l.flushLog(ctx, err)
 		return l.requestFailed(opExtend, err)
 	}
@@ -48,8 +48,8 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 }
 
 // extend waits for any other Extend of l, and then makes attempts until one
-// decides the result.
-func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
+// decides the result. For burst, see [backend.ExtendAttempt].
+func (l *Lock) extend(ctx context.Context, ttl time.Duration, burst int) error {
 	if ctx.Err() != nil {
 		return failure.ContextError(ctx)
 	}
@@ -78,7 +78,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 
 	decided := false
 	err := retry.Do(ctx, func(unbatched bool) (_ bool, err error) {
-		decided, err = l.attemptExtend(ctx, ttl, unbatched)
+		decided, err = l.attemptExtend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Burst: burst})
 		return decided, err
 	})
 	if decided {
@@ -89,15 +89,16 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
 
 // attemptExtend makes one attempt and applies its outcome. decided is false if a
 // request failed and the lock is still held.
-func (l *Lock) attemptExtend(ctx context.Context, ttl time.Duration, unbatched bool) (decided bool, err error) {
-	confirm := func(sent time.Time) error {
+func (l *Lock) attemptExtend(ctx context.Context, a backend.ExtendAttempt) (decided bool, err error) {
+	ttl := a.TTL
+	a.Confirm = func(sent time.Time) error {
 		ended := l.checkHeld()
 		if ended == nil {
 			l.term.Extended(sent, ttl)
 		}
 		return ended
 	}
-	reply, err := l.claim.Extend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Confirm: confirm})
+	reply, err := l.claim.Extend(ctx, a)
 	if reply.MayCut {
 		l.term.MayBeCutTo(ttl)
 	}

@@ -166,10 +166,11 @@ func extendAll(ctx context.Context, locks []*Lock, ttl time.Duration) []error {
 	errs := make([]error, len(locks))
 	size := locks[0].lk.windowSize()
 	outage := breaker{limit: size}
-	locks[0].lk.backend.Coalesce(min(len(locks), size))
+	burst := min(len(locks), size)
+	locks[0].lk.backend.Coalesce(burst)
 	window.Each(len(locks), size, func(i int) {
 		if errs[i] = outage.err(); errs[i] == nil {
-			errs[i] = locks[i].extend(ctx, min(ttl, protocol.MaxLease))
+			errs[i] = locks[i].extend(ctx, min(ttl, protocol.MaxLease), burst)
 			outage.record(errs[i])
 		}
 	})

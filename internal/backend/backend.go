@@ -94,6 +94,11 @@ type ExtendAttempt struct {
 	Unbatched bool          // use a round trip of its own
 	Limit     time.Duration // if positive, caps the reply timeout
 
+	// Burst is how many locks of a set make this attempt together, or 0. Their second
+	// requests share a round trip, as the first ones did. Otherwise they would spread to
+	// connections that may have been closed, and each hang-up would limit a lease.
+	Burst int
+
 	// Confirm gets the start of the new lease once the first request has succeeded.
 	// The old lease may be about to end, so that cannot wait for the second. An error
 	// ends the attempt. Confirm is required unless Grow is set.

@@ -141,6 +141,7 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (protocol.Ext
 	if err := a.Confirm(r.Sent); err != nil || !r.Longer {
 		return r, err
 	}
+	c.s.Coalesce(a.Burst)
 	_, second, err := c.sendExtend(ctx, a, protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Shorten: true})
 	r.Held, r.Revoked, r.MayCut = second.Held, second.Revoked, failure.MaybeExecuted(err)
 	return r, err

@@ -99,20 +99,26 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	if err := a.Confirm(r.sent); err != nil || len(r.longer) == 0 {
 		return reply, err
 	}
-	return op.shorten(r, reply)
+	return op.shorten(r, reply, a.Burst)
 }
 
 // shorten cuts the longer leases that first has found, and amends its reply.
 //
 // A request without a reply limits all later leases. So it goes only to nodes that
 // have just answered, and each of them is awaited.
-func (op *operation) shorten(first *reelection, reply protocol.ExtendReply) (protocol.ExtendReply, error) {
+func (op *operation) shorten(first *reelection, reply protocol.ExtendReply, burst int) (protocol.ExtendReply, error) {
 	// The other nodes get a moment to answer. A whole node timeout would slow down
 	// every such call beside a distant one.
-	wait, cancel := context.WithTimeout(op.wait, min(max(nearRoundTrip, time.Since(first.sent)), op.nodeTimeout))
+	took := time.Since(first.sent)
+	patience := min(max(nearRoundTrip, took), op.nodeTimeout)
+	if deadline, ok := op.wait.Deadline(); ok { // leave time for the second round
+		patience = min(patience, time.Until(deadline)/2-took)
+	}
+	wait, cancel := context.WithTimeout(op.wait, patience)
 	defer cancel()
 	first.waitUntil(wait, first.onlySuspectsLeft)
 
+	op.quorum.Coalesce(burst)
 	op.mu.Lock()
 	nodes := first.longer
 	if op.closed || op.wait.Err() != nil {

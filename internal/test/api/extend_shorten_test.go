@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,5 +217,59 @@ func TestWaiterHearsOfShortenedSharedLease(t *testing.T) {
 			require.NoError(t, err)
 			require.InDelta(t, time.Second, fakeredis.Elapsed(func() { require.NoError(t, (<-waiter).err) }), float64(200*time.Millisecond))
 		})
+	})
+}
+
+func TestQuorumShorteningLeavesTimeForSecondRequest(t *testing.T) {
+	for majority, limit := range map[time.Duration]time.Duration{time.Millisecond: 20 * time.Millisecond, 60 * time.Millisecond: 130 * time.Millisecond} {
+		inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
+			lock := q.acquire("a", time.Hour)
+			for i, rtt := range []time.Duration{majority, majority, 300 * time.Millisecond} {
+				q.nodes[i].SetRTT(rtt)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			require.NoError(t, lock.Extend(ctx, time.Minute), "within %s", limit)
+		})
+	}
+}
+
+// A trickle of traffic keeps one connection of each pool alive, and a gateway closes
+// the others. The first requests of a set share the live one.
+func TestPartlyClosedPoolLimitsNoLaterExtendOfSet(t *testing.T) {
+	onEachBackend(t, "set", func(t *testing.T, nodes []*fakeRedis, _ lockerFunc) {
+		var clients []redislock.Client
+		for _, r := range nodes {
+			r.SetRTT(time.Millisecond)
+			clients = append(clients, r.Connect(func(o *redis.Options) {
+				wrapConns(o, func(conn net.Conn) net.Conn {
+					used := time.Now()
+					return mortalConn{Conn: conn, isDead: func([]byte) bool {
+						if time.Since(used) > time.Minute {
+							return true
+						}
+						used = time.Now()
+						return false
+					}}
+				})
+			}))
+		}
+		names := make([]string, 20)
+		for i := range names {
+			names[i] = fmt.Sprint(i)
+		}
+		set, err := lockerOfClients(t, clients).AcquireAll(t.Context(), names, time.Hour)
+		require.NoError(t, err)
+		for _, callers := range []int{10, 1} {
+			for _, c := range clients {
+				fakeredis.Concurrently(callers, func(int) { c.(*redis.Client).Ping(t.Context()) })
+			}
+			time.Sleep(40 * time.Second)
+		}
+		require.NoError(t, set.Extend(t.Context(), time.Minute))
+		require.NoError(t, set.Extend(t.Context(), time.Hour))
+		for _, name := range names {
+			require.Greater(t, time.Until(set.Lock(name).Until()), 59*time.Minute, name)
+		}
 	})
 }
