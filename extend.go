@@ -22,12 +22,15 @@ import (
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
 //
-// Shortening a lease takes a second round trip. On a quorum, a slow minority may
-// keep the longer lease until the release. If the second request gets no reply, it
-// may still run at any time. Later extensions and renewals of this Lock then give
-// at most ttl, as [Lock.Until] shows.
+// Shortening a lease takes a second round trip. On a quorum, a slow minority delays
+// that by about one more, and may keep the longer lease until the release.
 //
-// Under [WithStrictReplicas] it also waits for replicas. After
+// If any server fails to answer the second request in time, that request may still
+// run later. From then on, the Lock trusts no lease for more than this ttl. A longer
+// Extend still returns nil, but [Lock.Until] shows the limit. Rarely, a closed idle
+// connection has the same effect, which the client's ConnMaxIdleTime prevents.
+//
+// Under [WithStrictReplicas], Extend also waits for replicas. After
 // [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if
 // that is shorter.
 func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {

@@ -315,12 +315,12 @@ func (l *Lock) checkHeld() error {
 // "".
 //
 // If the next Resume keeps the token, a delayed request can cut its lease or take
-// its lock without the new holder knowing. That can give two holders. These
-// requests can do so:
+// its lock without the new holder knowing. That can give two holders. The request
+// can come from:
 //
-//   - one that was to shorten the lease, and got no reply; see [Lock.Extend];
-//   - any Extend or Resume of version 03b0731 or earlier, even one that succeeded;
-//   - that of a Resume with [WithNewToken] that was canceled or has failed.
+//   - an Extend or Resume that shortened a lease and got no reply; see [Lock.Extend];
+//   - any Extend or Resume of version 03b0731 or earlier, even a successful one;
+//   - a Resume with [WithNewToken] that failed or was canceled.
 //
 // Giving WithNewToken to every Resume prevents this.
 func (l *Lock) Detach() string {

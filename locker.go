@@ -116,7 +116,8 @@ func New(client Client, opts ...Option) *Locker {
 //     A server that stays silent is skipped, except for frequent probes.
 //     If it keeps failing, the Locker warns and emits [EventServerFailing].
 //   - Acquiring and Resume take up to two round trips, to record the fence on a
-//     majority. Other requests take one, and a handoff to a waiter three.
+//     majority. Other requests take one, and a handoff to a waiter three. For
+//     shortening a lease, see [Lock.Extend].
 //   - If simultaneous TryAcquire calls split the votes, they vote again, so that
 //     one of them wins.
 //   - [ErrNotAcquired] means that the name is taken on so many servers that no

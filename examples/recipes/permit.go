@@ -27,7 +27,8 @@ func acquirePermit(ctx context.Context, locker *redislock.Locker, name string, n
 	for turn, i := range rand.Perm(n) {
 		waits.Go(func() {
 			lock, waitErr := locker.Acquire(waiting, fmt.Sprintf("%s/%d", name, i), 30*time.Second, redislock.WithWatchdog())
-			// When ctx ends, a later wait may be too young to tell busy permits from an outage.
+			// Once ctx has ended, only the first wait counts. A later one may have had no
+			// reply yet, so its error would look like an outage.
 			if turn == 0 || ctx.Err() == nil {
 				first.Do(func() { permit, err, lock = lock, waitErr, nil })
 			}

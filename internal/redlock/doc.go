@@ -56,8 +56,8 @@
 //     whose record is at least F, so Resume adopts the greatest. If a voter's record
 //     is lower, another round raises it.
 //
-// A late Extend cannot cut a lease, because its request never shortens one. That
-// takes a second round; see shorten.
+// The first round of an Extend never shortens a lease, so it may safely run late.
+// Only a second round does; see shorten.
 //
 // # Waiting
 //
