@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -242,6 +243,8 @@ func TestOptionalLock(t *testing.T) {
 				var logged strings.Builder
 				defer log.SetOutput(log.Writer())
 				log.SetOutput(&logged) // where slog's default handler writes
+				// Package fakeredis has turned that handler off.
+				defer slog.SetLogLoggerLevel(slog.SetLogLoggerLevel(slog.LevelWarn))
 				runs := 0
 				err := resize(t.Context(), r.Locker(), "cat", func(ctx context.Context) error {
 					runs++
