@@ -116,23 +116,27 @@ secret: it is enough to release the lock.
 The status is 75 if the name is taken, or if the lock is lost before acquire is
 done. It is 128 + n after signal n. A failed acquire releases the lock and
 leaves no file. If it is killed before FILE exists, the name stays taken for at
-most 30s.`
+most 30s. Only status 0 shows that the lock has its full lease; FILE does not.`
 
 	aboutExtend = `extend sets the lease to -ttl from now, even if that shortens it. FILE does not
 change, so its copies stay valid.
 
 The status is 74 if the lock has expired or was taken away. Stop the work then,
-since it may overlap another holder's. A missing FILE is status 64.`
+since it may overlap another holder's. A missing FILE is status 64.
 
-	aboutRelease = `release frees the lock, and then deletes FILE. Without FILE it exits with 0, so a
-cleanup step can call it even if acquire has failed.
+On a quorum, a minority of the servers may still have a lost token. If the name
+is now shared or revoked, extend and release prolong that token there, although
+they exit with 74. The present holders keep their lock.`
+
+	aboutRelease = `release frees the lock, and then deletes FILE. If FILE does not exist, it exits
+with 0, so a cleanup step can call it even if acquire has failed.
 
 The status is 74 if the token no longer holds the name: the work may have
 overlapped another holder's. After any failure FILE stays, so status 69 allows a
 retry. That retry exits with 74 if the first attempt did free the lock.
 
-A failed release can add 30s to the lease. For a shared lock, that counts from the
-longest lease of any holder.`
+A failed release can add 30s to the lease. A shared holder's lease then ends 30s
+after the longest lease of any holder.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
 Names do not include the prefix. The table shortens long metadata. With -json

@@ -39,7 +39,8 @@ func extend(o *options, args arguments) error {
 // is left of the name's.
 //
 // It inspects the name first. On a quorum, even a Resume that fails would prolong
-// the token on a server that has kept it.
+// the token on a server that has kept it. Inspect shows no token for a shared or
+// revoked name, so there only Resume can tell.
 func resume(ctx context.Context, locker *redislock.Locker, name, token string, ttl func(left time.Duration) time.Duration) (*redislock.Lock, error) {
 	info, err := locker.Inspect(ctx, name)
 	if err != nil {
@@ -85,8 +86,8 @@ func release(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
-	// This lease stays if the release fails, so it must not cut the holder short. A
-	// reader's own lease is unknown, and it gets that of the longest.
+	// This lease stays if the release fails, so it must not cut the holder short. For a
+	// reader, left is the longest lease of any holder, since its own is unknown.
 	lock, err := resume(ctx, locker, name, token, func(left time.Duration) time.Duration { return left + defaultTTL })
 	if err == nil {
 		err = lock.Release(ctx)
@@ -109,6 +110,6 @@ func (o *options) resumeError(locker *redislock.Locker, err error) error {
 	}
 	o.servers.drain(locker) // a revoked lock is freed in the background
 	return withStatus(statusLost, fmt.Errorf(
-		"cannot use the token in %q: %w; if the name, -prefix and servers are those of acquire, the work may have overlapped another holder's",
+		"cannot use the token in %q: %w; the work may have overlapped another holder's, unless acquire used a different name, -prefix or Redis",
 		o.file, o.servers.withLockName(err)))
 }
