@@ -22,13 +22,14 @@ import (
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
 //
-// Shortening a lease takes a second round trip. On a quorum, a slow minority delays
-// that by about one more, and may keep the longer lease until the release.
+// Shortening a lease takes a second round trip. On a quorum, a slow minority adds
+// a brief wait, and may keep the longer lease until the release.
 //
 // If any server fails to answer the second request in time, that request may still
 // run later. From then on, the Lock trusts no lease for more than this ttl. A longer
 // Extend still returns nil, but [Lock.Until] shows the limit. Rarely, a closed idle
-// connection has the same effect, which the client's ConnMaxIdleTime prevents.
+// connection has the same effect. To prevent that, set the client's ConnMaxIdleTime
+// below the idle timeout of the server and of any gateway.
 //
 // Under [WithStrictReplicas], Extend also waits for replicas. After
 // [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if

@@ -318,7 +318,8 @@ func (l *Lock) checkHeld() error {
 // its lock without the new holder knowing. That can give two holders. The request
 // can come from:
 //
-//   - an Extend or Resume that shortened a lease and got no reply; see [Lock.Extend];
+//   - an Extend or Resume that shortened a lease, even a successful one, if a
+//     server did not reply; see [Lock.Extend];
 //   - any Extend or Resume of version 03b0731 or earlier, even a successful one;
 //   - a Resume with [WithNewToken] that failed or was canceled.
 //

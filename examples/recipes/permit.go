@@ -15,7 +15,7 @@ import (
 //
 // It waits for a random mutex, and for one more after each step, since waiting
 // for all at once takes many more requests. A tenth of the time for which a
-// permit is held makes a good step. Any error ends the call.
+// permit is held makes a good step. Any error from Acquire ends the call.
 func acquirePermit(ctx context.Context, locker *redislock.Locker, name string, n int, step time.Duration) (permit *redislock.Lock, err error) {
 	if n < 1 {
 		return nil, fmt.Errorf("semaphore %q has no permits", name)

@@ -90,7 +90,7 @@ func (c *check) checkReplay(ctx context.Context) {
 			c.report(codePersistence, "the server replays its append-only file as the default user, who is denied %q for locks, "+
 				"so a lock can have two holders after a restart; once nothing logs in as that user, "+
 				"run ACL SETUSER default off ~* &* +@all, and replace that user's rules in redis.conf or the aclfile; "+
-				"some recent patch releases have mended the replay, but Check cannot tell", command[0])
+				"some recent patch releases have mended the replay, but Check cannot tell whether this is one", command[0])
 			return
 		}
 	}

@@ -54,7 +54,7 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 	}
 	r := cfg.Scripts[script].Request(timeout, needed, args...)
 	r.Tag, r.Fallback, r.Urgent = a.Token.Tag(), fallback, true
-	r.Repeatable = a.Grow // Extend and Resume pass dead connections themselves
+	r.Repeatable = a.Grow // Extend and Resume have their own retries
 	// If a failover lost a swap, the old token would work again.
 	if cfg.StrictReplicas || a.From != "" {
 		r.Acknowledged = isHeld
