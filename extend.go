@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -22,14 +23,19 @@ import (
 // the rest of its lease, or ttl if that is shorter. Concurrent calls on one
 // Lock run one at a time.
 //
-// Shortening a lease takes a second round trip. On a quorum, a slow minority adds
-// a brief wait, and may keep the longer lease until the release.
+// Shortening a lease takes a second request, which the server refuses once a window
+// has passed. The window is the time that the first request took, plus a third of ttl
+// or a second, whichever is less. If the second request gets no reply, Extend waits
+// out the window, so that no later lease can be cut. If ctx ends first, Extend returns
+// the result that it has, and the next Extend waits for the rest. Renewals never wait.
 //
-// If any server fails to answer the second request in time, that request may still
-// run later. From then on, the Lock trusts no lease for more than this ttl. A longer
-// Extend still returns nil, but [Lock.Until] shows the limit. Rarely, a closed idle
-// connection has the same effect. To prevent that, set the client's ConnMaxIdleTime
-// below the idle timeout of the server and of any gateway.
+// A server's clock that goes back prolongs the window, and so does a change to a
+// primary whose clock is behind. A delayed request can then cut a later lease of any
+// handle of the token, which can give two holders.
+//
+// On a quorum, a slow minority adds a brief wait. A distant one keeps the longer lease
+// until the release, so that lease outlasts a holder that dies. [Locker.Resume] with
+// [WithNewToken] avoids that.
 //
 // Under [WithStrictReplicas], Extend also waits for replicas. After
 // [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if
@@ -41,7 +47,9 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 	if err := checkTTL(ttl); err != nil {
 		return l.wrapErr(opExtend, err)
 	}
-	if err := l.extend(ctx, min(ttl, protocol.MaxLease), 0); err != nil {
+	err := l.extend(ctx, min(ttl, protocol.MaxLease), 0)
+	l.awaitCuts(ctx)
+	if err = l.extendResult(err); err != nil {
 		l.flushLog(ctx, err)
 		return l.requestFailed(opExtend, err)
 	}
@@ -52,7 +60,8 @@ func (l *Lock) Extend(ctx context.Context, ttl time.Duration) error {
 }
 
 // extend waits for any other Extend of l, and then makes attempts until one
-// decides the result. For burst, see [backend.ExtendAttempt].
+// decides the result. The caller must go on to awaitCuts and extendResult. For burst,
+// see [backend.ExtendAttempt].
 func (l *Lock) extend(ctx context.Context, ttl time.Duration, burst int) error {
 	if ctx.Err() != nil {
 		return failure.ContextError(ctx)
@@ -68,7 +77,9 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration, burst int) error {
 	case <-ctx.Done():
 		return failure.ContextError(ctx)
 	}
-	defer l.logFoundLoss()
+	if !l.awaitCuts(ctx) {
+		return failure.ContextError(ctx)
+	}
 	if err := l.checkHeld(); err != nil {
 		return err
 	}
@@ -82,7 +93,7 @@ func (l *Lock) extend(ctx context.Context, ttl time.Duration, burst int) error {
 
 	decided := false
 	err := retry.Do(ctx, func(unbatched bool) (_ bool, err error) {
-		decided, err = l.attemptExtend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Burst: burst})
+		decided, err = l.attemptExtend(ctx, backend.ExtendAttempt{TTL: ttl, Unbatched: unbatched, Cuts: &l.lk.cuts, Burst: burst})
 		return decided, err
 	})
 	if decided {
@@ -103,9 +114,6 @@ func (l *Lock) attemptExtend(ctx context.Context, a backend.ExtendAttempt) (deci
 		return ended
 	}
 	reply, err := l.claim.Extend(ctx, a)
-	if reply.MayCut {
-		l.term.MayBeCutTo(ttl)
-	}
 	if err == nil && reply.Revoked {
 		l.freeRevoked(ctx, l.endRevoked())
 		return true, errRevoked
@@ -121,4 +129,24 @@ func (l *Lock) attemptExtend(ctx context.Context, a backend.ExtendAttempt) (deci
 		return true, ErrNotHeld
 	}
 	return true, nil
+}
+
+// awaitCuts waits until no earlier request can shorten the lease, or the lock ends.
+// It reports false if ctx ends first.
+func (l *Lock) awaitCuts(ctx context.Context) bool {
+	if done := l.lk.cuts.Done(l.spec.Token.Text); done != nil {
+		select {
+		case <-done:
+		case <-l.Done():
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// extendResult returns err, the result of extend, or else why the lock has ended since.
+func (l *Lock) extendResult(err error) error {
+	defer l.logFoundLoss()
+	return cmp.Or(err, l.checkHeld())
 }

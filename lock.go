@@ -318,9 +318,11 @@ func (l *Lock) checkHeld() error {
 // its lock without the new holder knowing. That can give two holders. The request
 // can come from:
 //
-//   - an Extend or Resume that shortened a lease, even a successful one, if a
-//     server did not reply; see [Lock.Extend];
-//   - any Extend or Resume of version 03b0731 or earlier, even a successful one;
+//   - an Extend or Resume that shortened a lease and ended early, as when its
+//     context ended or its process died. That risk lasts for one window; see
+//     [Lock.Extend];
+//   - any Extend or Resume of version 8e401dd that shortened a lease, and any at all
+//     of earlier versions, even a successful one;
 //   - a Resume with [WithNewToken] that failed or was canceled.
 //
 // Giving WithNewToken to every Resume prevents this.

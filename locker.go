@@ -53,6 +53,7 @@ type Locker struct {
 	renewals renewalTimers
 	queues   waitq.Table
 	handles  handleTable
+	cuts     backend.Cuts
 	pending  cleanup.Pending // releases; the backend counts the work that follows
 	log      *dispatch.Logger
 

@@ -174,6 +174,12 @@ func extendAll(ctx context.Context, locks []*Lock, ttl time.Duration) []error {
 			outage.record(errs[i])
 		}
 	})
+	for _, l := range locks { // only now, or the waits would add up
+		l.awaitCuts(ctx)
+	}
+	for i, l := range locks {
+		errs[i] = l.extendResult(errs[i])
+	}
 	return errs
 }
 

@@ -26,6 +26,9 @@ import (
 // Every Resume of a token succeeds, with the same fence, unless [WithNewToken]
 // is given. On a quorum the fence may grow.
 //
+// If one handle of a token shortens the lease, the others keep trusting their own.
+// That can give two holders, so detach a handle before its token is resumed.
+//
 // Releasing one handle of a token ends the others with [ErrLost]: at once within
 // a Locker, and elsewhere at their next request. Resume returns [ErrReleased] if
 // this Locker has sent a release of the token that may still take effect.
@@ -53,7 +56,7 @@ var (
 // resume extends the lease of token and returns a new handle for it. It fails
 // if this Locker starts to release the token in the meantime.
 func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err error) {
-	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true, Confirm: func(time.Time) error { return nil }}
+	attempt := backend.ExtendAttempt{TTL: a.TTL, Adopt: true, Cuts: &a.lk.cuts, Confirm: func(time.Time) error { return nil }}
 	a.Metadata = ""
 	if a.opts.newToken {
 		attempt.From = token
@@ -83,16 +86,18 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	if a.lk.handles.Any(token, (*Lock).releaseMayRun) {
 		return nil, errResumedTooLate
 	}
+	if !l.awaitCuts(ctx) {
+		return nil, failure.ContextError(ctx)
+	}
 	a.claim.Adopt()
 
 	var reply protocol.ExtendReply
-	mayCut := false
 	err = retry.Do(ctx, func(unbatched bool) (done bool, err error) {
 		attempt.Unbatched = unbatched
 		reply, err = a.claim.Extend(ctx, attempt)
-		mayCut = mayCut || reply.MayCut
 		return false, err
 	})
+	l.awaitCuts(ctx)
 	switch {
 	case err != nil:
 		return nil, failure.WithContextError(ctx, err)
@@ -112,9 +117,6 @@ func (a *acquisition) resume(ctx context.Context, token string) (lock *Lock, err
 	}
 	if !l.start(a, waitq.Grant{Fence: reply.Fence, Anchor: reply.Sent}) {
 		return nil, errResumedTooLate
-	}
-	if mayCut {
-		l.term.MayBeCutTo(a.TTL)
 	}
 	a.lk.noteHeld(l)
 	return l, nil

@@ -6,7 +6,7 @@
 --   "DONE"                           extended; the fence was not needed
 --   "DONE fence[ metadata]"          extended; metadata only in mode 'adopt'
 --   "DONE_SHARED fence[ metadata]"   likewise, for a shared holder
---   "LONGER " and one of those       the lease is longer than asked; a renewal may omit it
+--   "LONGER time " and one of those  the lease is longer than asked; a renewal omits it
 --   "NOT_HELD"                       another holder has the lock
 --   "NOT_HELD FREE [fence]"          the lock is free; a quorum needs its last fence
 --   "NOT_HELD FREE marker"           others share it; a quorum's reader can rejoin
@@ -20,6 +20,9 @@ local token, ttl, retention, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- in an earlier attempt, whose handback is still on its way. Raising the record to
 -- the fence makes that handback harmless; see quorum/handback.lua.
 local own_fence = ARGV[5]
+-- In mode 'shorten', the server's time after which the request acts like 'set'. By
+-- then the holder may rely on a longer lease again.
+local deadline = ARGV[6]
 
 -- include: codes
 
@@ -30,7 +33,7 @@ local own_fence = ARGV[5]
 local current = redis.pcall('GET', KEYS.lock)
 local held = current == token or type(current) == 'string' and string.sub(current, 1, #token + 1) == token .. ' '
 local remaining = held and redis.call('PTTL', KEYS.lock)
-local longer = held and mode ~= 'shorten' and remaining > tonumber(ttl)
+local longer = held and remaining > tonumber(ttl)
 -- A longer lease is written again: without a write, WAIT counts replicas that never
 -- got it.
 local lease = longer and string.format('%.0f', remaining) or ttl
@@ -45,11 +48,15 @@ end
 -- 2. The token holds the lock alone, and sets its lease. A quorum's renewal ends here too.
 
 -- include: answer
+-- include: now
 -- include: raise_fence
+
+local cuts = mode == 'shorten' and tonumber(now()) <= tonumber(deadline)
+if cuts then longer, lease = false, ttl end
 
 -- Keeps the fence record for as long as the new lease, and returns the reply.
 local function extended(code, recorded, metadata)
-  local prefix = longer and LONGER .. ' ' or ''
+  local prefix = longer and mode ~= 'grow' and LONGER .. ' ' .. now() .. ' ' or ''
   if not KEYS.fence then return prefix .. DONE end
   if own_fence and tonumber(recorded or 0) < tonumber(own_fence) then
     raise_fence(own_fence, retention)
@@ -94,9 +101,9 @@ end
 local recorded, metadata = holder_record(token)
 -- This always writes, which gives WAIT something to wait for.
 follow_longest_lease()
-longer = mode ~= 'shorten' and left > tonumber(ttl)
+longer = not cuts and left > tonumber(ttl)
 if not longer then set_lease(token, ttl) end
-if mode ~= 'shorten' or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end
+if not cuts or tonumber(ttl) >= left then return answer(token, extended(DONE_SHARED, recorded, metadata)) end
 
 -- 4. A shared lease has become shorter, and admit tells the first waiter.
 

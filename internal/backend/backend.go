@@ -84,8 +84,8 @@ type AcquireAttempt struct {
 // An ExtendAttempt describes one attempt to set the lease.
 //
 // A request without a reply may run at any later time, so the first request never
-// shortens a lease. If it finds a longer one, a second request does. The lease counts
-// from the first.
+// shortens a lease. If it finds a longer one, a second request does: the cut, which
+// the server refuses after a deadline. The lease counts from the first request.
 type ExtendAttempt struct {
 	TTL       time.Duration
 	Grow      bool          // leave a longer lease as it is
@@ -93,10 +93,11 @@ type ExtendAttempt struct {
 	From      string        // with Adopt, the token to take the lock over from, or empty
 	Unbatched bool          // use a round trip of its own
 	Limit     time.Duration // if positive, caps the reply timeout
+	Cuts      *Cuts         // gets the attempt's cuts; required unless Grow is set
 
-	// Burst is how many locks of a set make this attempt together, or 0. Their second
-	// requests share a round trip, as the first ones did. Otherwise they would spread to
-	// connections that may have been closed, and each hang-up would limit a lease.
+	// Burst is how many locks of a set make this attempt together, or 0. Their cuts
+	// share a round trip, as the first requests did. Otherwise they would queue behind
+	// each other, or spread to connections that may have been closed.
 	Burst int
 
 	// Confirm gets the start of the new lease once the first request has succeeded.

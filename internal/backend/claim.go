@@ -142,8 +142,13 @@ func (c *singleClaim) Extend(ctx context.Context, a ExtendAttempt) (protocol.Ext
 		return r, err
 	}
 	c.s.Coalesce(a.Burst)
-	_, second, err := c.sendExtend(ctx, a, protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, Shorten: true})
-	r.Held, r.Revoked, r.MayCut = second.Held, second.Revoked, failure.MaybeExecuted(err)
+	window := CutWindow(r.Sent, a.TTL)
+	call, cut, err := c.sendExtend(ctx, a, protocol.ExtendArgs{Token: c.Token, TTL: a.TTL, CutBy: r.Server + window.Microseconds()})
+	a.Cuts.Track(c.Token.Text, call, window)
+	if cut.Longer {
+		return r, failure.ErrCutTooLate
+	}
+	r.Held, r.Revoked = cut.Held, cut.Revoked
 	return r, err
 }
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Pending counts the unfinished releases and withdrawals of each token, so that
-// callers can wait for them. Call Begin for follow-up work before End for
+// Pending counts the unfinished work of each token, such as its releases, so that
+// callers can wait for it. Call Begin for follow-up work before End for
 // its parent. The zero value is ready to use.
 type Pending struct {
 	mu     sync.Mutex // no other mutex is taken while it is held
@@ -17,7 +17,7 @@ type Pending struct {
 
 type work struct {
 	count int
-	done  chan struct{} // allocated by the first Wait
+	done  chan struct{} // allocated by the first Done
 }
 
 // Begin records the start of work for token.
@@ -48,20 +48,27 @@ func (p *Pending) End(token string) {
 	}
 }
 
-// Wait blocks until token has no unfinished work or ctx ends.
-func (p *Pending) Wait(ctx context.Context, token string) error {
+// Done returns a channel that is closed once token has no unfinished work, or nil if
+// it has none.
+func (p *Pending) Done(token string) <-chan struct{} {
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	w, ok := p.tokens[token]
 	if ok && w.done == nil {
 		w.done = make(chan struct{})
 		p.tokens[token] = w
 	}
-	p.mu.Unlock()
-	if !ok {
+	return w.done
+}
+
+// Wait blocks until token has no unfinished work or ctx ends.
+func (p *Pending) Wait(ctx context.Context, token string) error {
+	done := p.Done(token)
+	if done == nil {
 		return nil
 	}
 	select {
-	case <-w.done:
+	case <-done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

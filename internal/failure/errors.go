@@ -120,6 +120,8 @@ func NotReplicated(reason string, class Class) error {
 var (
 	// ErrReplaced is the error of a call to a primary that has been replaced.
 	ErrReplaced error = &classified{text: "no reply, and the slot has got another primary", class: replyLost}
+	// ErrCutTooLate means that the server has left a lease as long as it was.
+	ErrCutTooLate error = &classified{text: "the request to shorten the lease arrived too late", class: unavailable}
 	// ErrWrongReply does not quote the reply, which may be the application's
 	// data.
 	ErrWrongReply error = &classified{text: "unexpected script reply: it does not name its request", class: replyLost}

@@ -29,7 +29,6 @@ type Term struct {
 	setback   int64         // Clocks.setback when the lease was requested
 	ttl       time.Duration // TTL that renewals request
 	confirmed time.Time     // send time of the request that last set the lease
-	floor     time.Duration // see MayBeCutTo; 0 if there is none
 	renewErr  error         // why the last renewal failed
 	expiry    *window.Timer // nil until expiry is within timerHorizon
 }
@@ -119,18 +118,10 @@ func (t *Term) TTL() time.Duration {
 	return t.ttl
 }
 
-// trusted returns how much of ttl can be relied on; see [Term.MayBeCutTo].
-func (t *Term) trusted(ttl time.Duration) time.Duration {
-	if t.floor > 0 {
-		return min(ttl, t.floor)
-	}
-	return ttl
-}
-
 // confirm records that a request sent at the given time set the lease to ttl.
 func (t *Term) confirm(sent time.Time, ttl time.Duration) {
 	t.ttl, t.confirmed = ttl, sent
-	t.lease, t.setback = From(sent, t.trusted(ttl)), t.clocks.setbackAt(sent)
+	t.lease, t.setback = From(sent, ttl), t.clocks.setbackAt(sent)
 }
 
 // resetTimer arms the timer if the lease expires within timerHorizon and stops
@@ -164,14 +155,6 @@ func (t *Term) Shorten(ttl time.Duration) (shorter bool) {
 		t.resetTimer()
 	}
 	return shorter
-}
-
-// MayBeCutTo records that a request to shorten the lease to ttl may still execute
-// at any time. No later lease is trusted for more than ttl.
-func (t *Term) MayBeCutTo(ttl time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.floor = t.trusted(ttl)
 }
 
 // Advance ages the lease as if d had elapsed.
@@ -240,8 +223,8 @@ func (t *Term) Renewed(r Renewal, sent time.Time, err error) {
 
 // Confirmed returns when the request that last set the lease was sent, the length
 // of that lease, and the error of the last renewal.
-func (t *Term) Confirmed() (sent time.Time, trusted time.Duration, renewErr error) {
+func (t *Term) Confirmed() (sent time.Time, ttl time.Duration, renewErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.confirmed, t.trusted(t.ttl), t.renewErr
+	return t.confirmed, t.ttl, t.renewErr
 }

@@ -16,9 +16,9 @@ type ExtendArgs struct {
 	From  string // with Adopt, the token to take the lock over from, or empty
 	Fence int64  // on a quorum, the fence to raise the record to, or 0
 
-	// Shorten cuts a longer lease, which no other request does. It excludes Grow
-	// and Adopt.
-	Shorten bool
+	// CutBy, if set, is the server time in µs until which the request cuts a longer
+	// lease, which no other request does. It excludes Grow and Adopt.
+	CutBy int64
 
 	// On a quorum, these make the fence of a swap distinct; see lua/lib/distinct_fence.lua.
 	Floor       int64
@@ -37,13 +37,15 @@ func (a *ExtendArgs) Request(cfg *Config, timeout time.Duration, keys *Keys) tra
 		args[3] = "grow"
 	case a.Adopt: // the mode is not known yet
 		args[3], needed, fallback = "adopt", withoutQueue(keys.All()), withoutHolders
-	case a.Shorten:
+	case a.CutBy != 0:
 		args[3] = "shorten"
 		if keys.Shared { // waiters must hear of it
 			needed, fallback = keys.All(), withoutQueue
 		}
 	}
-	if a.Fence > 0 || a.From != "" {
+	if a.CutBy != 0 {
+		args = append(args, a.Fence, a.CutBy)
+	} else if a.Fence > 0 || a.From != "" {
 		args = append(args, a.Fence)
 	}
 	if a.From != "" {
@@ -71,7 +73,8 @@ func isHeld(reply string) (bool, error) {
 type ExtendReply struct {
 	Sent     time.Time // local time before the request was written
 	Held     bool
-	Longer   bool // the lease exceeds the TTL, and was left as it was
+	Longer   bool  // the lease exceeds the TTL, and was left as it was
+	Server   int64 // with Longer, the server time in µs
 	Fence    int64
 	Shared   bool   // set when adopting
 	Metadata string // set when adopting
@@ -79,10 +82,6 @@ type ExtendReply struct {
 	Revoked bool   // the token's lock was revoked
 	Free    bool   // the lock has no holder that excludes the token
 	Record  string // the last fence or the shared marker of such a lock, or empty
-
-	// MayCut reports that a request to shorten the lease has an unknown outcome, and
-	// may run at any later time. A backend sets it even if it returns an error.
-	MayCut bool
 }
 
 // ParseExtend parses the reply of extend.lua.
@@ -90,19 +89,24 @@ func ParseExtend(reply string) (ExtendReply, error) {
 	if record, free := strings.CutPrefix(reply, "0 1 "); free {
 		return ExtendReply{Free: true, Record: record}, nil
 	}
-	done, longer := strings.CutPrefix(reply, "+ ")
 	switch reply {
-	case codeDone, "+ " + codeDone, transport.ReplyDone:
-		return ExtendReply{Held: true, Longer: longer}, nil
 	case "0":
 		return ExtendReply{}, nil
 	case "0 2":
 		return ExtendReply{Revoked: true}, nil
+	}
+	var server [1]int64
+	done, longer := strings.CutPrefix(reply, "+ ")
+	if longer {
+		done, _ = leading(done, server[:]) // empty after an error, and rejected below
+	}
+	if done == codeDone || reply == transport.ReplyDone {
+		return ExtendReply{Held: true, Longer: longer, Server: server[0]}, nil
 	}
 	var n [2]int64
 	metadata, err := leading(done, n[:])
 	if err != nil || n[0] != 1 && n[0] != 2 {
 		return ExtendReply{}, transport.Unexpected(reply)
 	}
-	return ExtendReply{Held: true, Longer: longer, Shared: n[0] == 2, Fence: n[1], Metadata: metadata}, nil
+	return ExtendReply{Held: true, Longer: longer, Server: server[0], Shared: n[0] == 2, Fence: n[1], Metadata: metadata}, nil
 }

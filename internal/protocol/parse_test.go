@@ -90,9 +90,9 @@ func TestParseExtend(t *testing.T) {
 		"0":                 {},
 		"0 1 7":             {Free: true, Record: "7"},
 		"0 2":               {Revoked: true},
-		"+ 1":               {Held: true, Longer: true},
-		"+ 2 7 + 1":         {Held: true, Longer: true, Shared: true, Fence: 7, Metadata: "+ 1"},
-	}, "", "2", "1 x", "3 7", "+", "+ 0", "+ 0 2", "+ + 1 7")
+		"+ 99 1":            {Held: true, Longer: true, Server: 99},
+		"+ 99 2 7 + 1":      {Held: true, Longer: true, Server: 99, Shared: true, Fence: 7, Metadata: "+ 1"},
+	}, "", "2", "1 x", "3 7", "+", "+ 0", "+ 0 2", "+ + 1 7", "+ 1", "+ x 1", "+ 99 0")
 }
 
 func TestParseRelease(t *testing.T) {
@@ -213,8 +213,10 @@ func FuzzReplies(f *testing.F) {
 		e, err := ParseExtend(reply)
 		require.Equal(t, e.Held && first == "+", e.Longer)
 		if e.Longer { // the rest must be a reply of its own
-			rest, err := ParseExtend(reply[2:])
+			at, done, _ := strings.Cut(reply[2:], " ")
+			rest, err := ParseExtend(done)
 			rest.Longer = true
+			rest.Server, _ = strconv.ParseInt(at, 10, 64)
 			require.NoError(t, err)
 			require.Equal(t, rest, e)
 		} else {

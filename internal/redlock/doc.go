@@ -57,7 +57,7 @@
 //     is lower, another round raises it.
 //
 // The first round of an Extend never shortens a lease, so it may safely run late.
-// Only a second round does; see shorten.
+// Only a second round does, and only until a deadline; see shorten.
 //
 // # Waiting
 //

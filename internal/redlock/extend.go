@@ -17,7 +17,7 @@ type reelection struct {
 	*ballot
 	held      protocol.ExtendReply // from a node that holds the token
 	available map[*node]string     // see protocol.ExtendReply.Record
-	longer    []*node              // those that hold the token for more than the TTL
+	longer    map[*node]int64      // the server time of those whose lease exceeds the TTL
 	revoked   bool
 }
 
@@ -28,13 +28,22 @@ func (r *reelection) record(n *node, text string) (bool, error) {
 		r.held = reply
 		r.grant(n, reply.Fence)
 		if reply.Longer {
-			r.longer = append(r.longer, n)
+			r.longer[n] = reply.Server
 		}
 	case reply.Free:
 		r.available[n] = reply.Record
 	case reply.Revoked:
 		r.revoked = true
 	}
+	return reply.Held, err
+}
+
+func (r *reelection) recordCut(_ *node, text string) (bool, error) {
+	reply, err := protocol.ParseExtend(text)
+	if reply.Longer {
+		return false, failure.ErrCutTooLate
+	}
+	r.revoked = r.revoked || reply.Revoked
 	return reply.Held, err
 }
 
@@ -99,14 +108,14 @@ func (c *claim) Extend(ctx context.Context, a backend.ExtendAttempt) (protocol.E
 	if err := a.Confirm(r.sent); err != nil || len(r.longer) == 0 {
 		return reply, err
 	}
-	return op.shorten(r, reply, a.Burst)
+	return op.shorten(r, reply, a)
 }
 
 // shorten cuts the longer leases that first has found, and amends its reply.
 //
-// A request without a reply limits all later leases. So it goes only to nodes that
-// have just answered, and each of them is awaited.
-func (op *operation) shorten(first *reelection, reply protocol.ExtendReply, burst int) (protocol.ExtendReply, error) {
+// A cut needs a deadline on its node's clock, so it goes only to nodes that have just
+// answered. Those beyond the majority are left to a.Cuts.
+func (op *operation) shorten(first *reelection, reply protocol.ExtendReply, a backend.ExtendAttempt) (protocol.ExtendReply, error) {
 	// The other nodes get a moment to answer. A whole node timeout would slow down
 	// every such call beside a distant one.
 	took := time.Since(first.sent)
@@ -118,24 +127,25 @@ func (op *operation) shorten(first *reelection, reply protocol.ExtendReply, burs
 	defer cancel()
 	first.waitUntil(wait, first.onlySuspectsLeft)
 
-	op.quorum.Coalesce(burst)
+	op.quorum.Coalesce(a.Burst)
 	op.mu.Lock()
-	nodes := first.longer
+	nodes := slices.Collect(maps.Keys(first.longer))
 	if op.closed || op.wait.Err() != nil {
 		nodes = nil
 	}
-	args := protocol.ExtendArgs{Token: op.Token, TTL: op.ttl, Shorten: true}
-	r := op.send(nodes, func(_ *node, text string) (bool, error) {
-		second, err := protocol.ParseExtend(text)
-		first.revoked = first.revoked || second.Revoked
-		return second.Held, err
-	}, same(args.Request(&op.quorum.cfg, op.nodeTimeout, &op.Keys)))
+	window := backend.CutWindow(first.sent, op.ttl)
+	r := op.send(nodes, first.recordCut, func(n *node) transport.Request {
+		args := protocol.ExtendArgs{Token: op.Token, TTL: op.ttl, CutBy: first.longer[n] + window.Microseconds()}
+		return args.Request(&op.quorum.cfg, op.nodeTimeout, &op.Keys)
+	})
 	op.mu.Unlock()
+	for _, n := range nodes {
+		a.Cuts.Track(op.Token.Text, r.votes[n.index].call, window)
+	}
 
 	r.yes, r.no = first.yes-len(first.longer), first.no // the nodes with nothing to cut
-	r.waitUntil(op.wait, r.complete)
+	r.waitUntil(op.wait, r.decided)
 	reply.Held, reply.Revoked = r.won(), r.lost() && first.revoked
-	reply.MayCut = slices.ContainsFunc(r.votes, func(v vote) bool { return v.pending || failure.MaybeExecuted(v.err) })
 	if !r.won() && !r.lost() {
 		return reply, undecided(op.ctx, r)
 	}
@@ -155,7 +165,7 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 			n.health.probeNow()
 		}
 	}
-	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string)}
+	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string), longer: make(map[*node]int64)}
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{
 			Token: op.Token, TTL: a.TTL, Grow: a.Grow, Adopt: a.Adopt, From: a.From,

@@ -106,8 +106,8 @@ func TestCanceledShortExtendThatArrivesLateGivesNoSecondHolder(t *testing.T) {
 		require.NoError(t, first.Extend(t.Context(), time.Minute))
 		time.Sleep(2 * time.Second)
 		_, err = newLocker().TryAcquire(t.Context(), "a", time.Minute)
-		require.NoError(t, err)
-		require.ErrorIs(t, first.Err(), redislock.ErrLost)
+		require.ErrorIs(t, err, redislock.ErrNotAcquired)
+		require.NoError(t, first.Err())
 	})
 }
 

@@ -102,17 +102,17 @@ func TestRequestThatOutlivesItsConnectionCutsNoLease(t *testing.T) {
 	}
 }
 
-func TestShorteningThatOutlivesItsConnectionLimitsLaterLeases(t *testing.T) {
+func TestShorteningThatOutlivesItsConnectionCutsNoLaterLease(t *testing.T) {
 	const short = 10 * time.Second
 	inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
 		lock := holdName(t, newLocker(), 30*time.Second, mode, redislock.WithWatchdog())
 		arrive := orphanNext(nodes, opShorten)
 		require.NoError(t, lock.Extend(t.Context(), short))
 		require.NoError(t, lock.Extend(t.Context(), time.Minute))
-		require.Equal(t, fakeredis.Validity(short), time.Until(lock.Until()))
+		require.Equal(t, fakeredis.Validity(time.Minute), time.Until(lock.Until()))
 		synctest.Wait()
 		arrive()
-		requireLeaseOnAll(t, nodes, short)
+		requireLeaseOnAll(t, nodes, time.Minute)
 		time.Sleep(5 * time.Minute)
 		require.NoError(t, lock.Release(t.Context()), "the watchdog renews in time")
 	})

@@ -266,7 +266,8 @@ func TestPartlyClosedPoolLimitsNoLaterExtendOfSet(t *testing.T) {
 			}
 			time.Sleep(40 * time.Second)
 		}
-		require.NoError(t, set.Extend(t.Context(), time.Minute))
+		took := fakeredis.Elapsed(func() { require.NoError(t, set.Extend(t.Context(), time.Minute)) })
+		require.Less(t, took, cutSlack, "a cut has met a closed connection")
 		require.NoError(t, set.Extend(t.Context(), time.Hour))
 		for _, name := range names {
 			require.Greater(t, time.Until(set.Lock(name).Until()), 59*time.Minute, name)

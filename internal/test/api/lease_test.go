@@ -165,8 +165,7 @@ func TestEveryLeaseStartsWhenItsRequestIsSent(t *testing.T) {
 	})
 }
 
-// The second request of a Resume, overtaken by its retry, can run after an Extend
-// and shorten the lease.
+// The second request of a Resume, overtaken by its retry, can run after an Extend.
 func TestValidityAllowsForLateResume(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *fakeRedis) {
 		first := r.acquire("a", time.Hour)
@@ -176,7 +175,7 @@ func TestValidityAllowsForLateResume(t *testing.T) {
 		require.NoError(t, lock.Extend(t.Context(), time.Hour))
 		arrive()
 		synctest.Wait()
-		require.Equal(t, 2*time.Second, r.TTL("lock:a"))
+		require.Equal(t, time.Hour, r.TTL("lock:a"))
 		require.False(t, lock.Until().After(time.Now().Add(r.TTL("lock:a"))))
 	})
 }

@@ -154,7 +154,7 @@ func TestQuorumLosesLockInTimeWithoutMajority(t *testing.T) {
 	})
 }
 
-// An unanswered second request may still shorten the lease.
+// An unanswered second request may still run.
 func TestQuorumExtendAllowsForLateExtend(t *testing.T) {
 	inQuorum(t, 3, func(t *testing.T, q *fakeQuorum) {
 		q.Locker = q.locker(fixedTimeout)
@@ -162,7 +162,7 @@ func TestQuorumExtendAllowsForLateExtend(t *testing.T) {
 		arrive := []func(){q.nodes[1].Net.Delay(opShorten), q.nodes[2].Net.Delay(opShorten)}
 		require.NoError(t, lock.Extend(t.Context(), 10*time.Second), "the second try")
 		require.NoError(t, lock.Extend(t.Context(), time.Hour))
-		require.Less(t, time.Until(lock.Until()), 10*time.Second)
+		require.Equal(t, fakeredis.Validity(time.Hour), time.Until(lock.Until()))
 		for _, f := range arrive {
 			f()
 		}
@@ -180,8 +180,10 @@ func TestQuorumRenewalAllowsForLateExtend(t *testing.T) {
 		q.nodes[2].Net.Down()
 		time.Sleep(21 * time.Second)
 		require.NoError(t, lock.Err())
-		require.Less(t, time.Until(lock.Until()), 10*time.Second)
+		require.Greater(t, time.Until(lock.Until()), 50*time.Second)
 		arrive()
+		synctest.Wait()
+		require.Greater(t, q.nodes[1].TTL(lock.Key()), time.Until(lock.Until()))
 		q.nodes[2].Net.Up()
 		time.Sleep(time.Minute)
 		require.NoError(t, lock.Release(t.Context()))

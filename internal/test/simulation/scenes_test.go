@@ -58,7 +58,7 @@ var scenes = []scene{
 		h := s.detach(s.acquire(s.q, request{}))
 		s.extend(s.resume(s.r, h, 2*sceneTTL), time.Minute)
 	}},
-	// Q's Extend has nothing to shorten. One that did could cut R's lease, as Detach says.
+	// Q's Extend has nothing to shorten.
 	{"longer resume", writerOrReader, func(s *stage) {
 		h := s.acquireCalmly(sceneTTL)
 		s.extend(h, sceneTTL)
@@ -68,9 +68,22 @@ var scenes = []scene{
 		h := s.detach(s.acquireCalmly(time.Minute))
 		s.extend(s.resume(s.r, h, cutTTL), time.Minute)
 	}},
+	{"shorter sender", writerOrReader, func(s *stage) {
+		h := s.acquireCalmly(time.Minute)
+		if endsInTime(func() { s.extend(h, cutTTL) }) {
+			s.resume(s.r, s.detach(h), time.Minute)
+		}
+	}},
+	// Each step of a pipeline resumes the lock and detaches it again.
+	{"shorter relay", writerOrReader, func(s *stage) {
+		h := s.detach(s.acquireCalmly(time.Minute))
+		if endsInTime(func() { s.detach(s.resume(s.r, h, cutTTL)) }) {
+			s.resume(s.q, h, time.Minute)
+		}
+	}},
 	{"new token", writerOrReader, func(s *stage) {
 		h := s.acquire(s.q, request{})
-		s.extend(h, sceneTTL/2) // only a new token is safe from a late cut, as Detach says
+		s.extend(h, sceneTTL/2) // a new token is safe even if this call ends early
 		s.resume(s.r, s.detach(h), 2*sceneTTL, redislock.WithNewToken())
 	}},
 	{"shorter new token", writerOrReader, func(s *stage) {
@@ -113,6 +126,14 @@ var scenes = []scene{
 			s.checker.report(stageName, "P runs the tick that Q has completed")
 		}
 	}},
+}
+
+// endsInTime reports whether call returns before its context ends. Otherwise its cut
+// may still hit a receiver, as Detach says.
+func endsInTime(call func()) bool {
+	began := time.Now()
+	call()
+	return time.Since(began) < sceneWait
 }
 
 // A variant is a scene in one mode, on one deployment.

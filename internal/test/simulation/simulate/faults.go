@@ -34,11 +34,11 @@ var faults = []fault{
 		{"internal/waitq/grant.go", "arrived.Add(-age)", "arrived.Add(0 * age)"},
 	}},
 	{"a late renewal shortens an extended lease", "flaky,exclusive", []patch{
-		{"lua/extend.lua", "mode ~= 'shorten' and remaining >", "mode ~= 'shorten' and mode ~= 'grow' and remaining >"},
+		{"lua/extend.lua", "held and remaining >", "held and mode ~= 'grow' and remaining >"},
 	}},
 	{"a shorter Extend without a reply limits no lease", "flaky,single", []patch{
 		{"extend.go", "l.term.Shorten(ttl)", "false"},
-		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
+		{"lua/extend.lua", " and tonumber(now()) <= tonumber(deadline)", ""},
 	}},
 	{"a batch that a cluster client resends keeps its first error", "reshard", []patch{
 		{"internal/transport/command.go", "!cmd.writes.explains(err)", "false"},
@@ -176,19 +176,25 @@ var searchFaults = []fault{
 		{"internal/redlock/ballot.go", "recorded < op.quorum.majority()", "false"},
 	}},
 	{"the first request of Extend shortens a lease", "shorter,single,exclusive", []patch{
-		{"lua/extend.lua", "mode ~= 'shorten' and remaining >", "mode == 'grow' and remaining >"},
+		{"lua/extend.lua", "held and remaining >", "held and mode == 'grow' and remaining >"},
 	}},
 	{"the first request of Extend shortens a reader's lease after Resume", "longer resume,quorum,shared", []patch{
-		{"lua/extend.lua", "mode ~= 'shorten' and left >", "mode == 'grow' and left >"},
+		{"lua/extend.lua", "not cuts and left >", "mode == 'grow' and left >"},
 	}},
-	{"a lease ignores a shortening request that got no reply", "shorter,single", []patch{
-		{"extend.go", "l.term.MayBeCutTo(ttl)", ""},
+	{"a cut has no deadline", "shorter,single", []patch{
+		{"lua/extend.lua", " and tonumber(now()) <= tonumber(deadline)", ""},
 	}},
-	{"a quorum ignores a shortening request that got no reply", "shorter,quorum", []patch{
-		{"internal/redlock/extend.go", "reply.MayCut =", "_ ="},
+	{"nobody waits for a cut that got no reply", "shorter,single", []patch{
+		{"extend.go", "done != nil", "false"},
 	}},
-	{"Resume ignores a shortening request that got no reply", "shorter resume,single", []patch{
-		{"resume.go", "l.term.MayBeCutTo(a.TTL)", ""},
+	{"a quorum does not wait for a cut that got no reply", "shorter sender,quorum", []patch{
+		{"internal/redlock/extend.go", "r.votes[n.index].call, window)", "r.votes[n.index].call, 0)"},
+	}},
+	{"Extend leaves its cut to hit a receiver", "shorter sender,single", []patch{
+		{"extend.go", "\tl.awaitCuts(ctx)", ""},
+	}},
+	{"Resume leaves its cut to hit a receiver", "shorter relay,single", []patch{
+		{"resume.go", "\tl.awaitCuts(ctx)", ""},
 	}},
 	{"a late handback undoes a renewal", "renewal,quorum", []patch{
 		{"internal/redlock/extend.go", "Fence: op.fence, Floor:", "Floor:"},
