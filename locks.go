@@ -289,7 +289,7 @@ func (ls *Locks) finish(ctx context.Context, returned bool) error {
 	longest := ls.locks[0]
 	for _, l := range ls.locks {
 		l.disown()
-		if l.Until().After(longest.Until()) {
+		if l.term.Remaining() > longest.term.Remaining() {
 			longest = l
 		}
 	}

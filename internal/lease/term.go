@@ -150,8 +150,10 @@ func (t *Term) Shorten(ttl time.Duration) (shorter bool) {
 	shorter = ttl < t.ttl
 	t.ttl = min(t.ttl, ttl)
 	now := t.clocks.now()
-	if l := From(now, ttl); l.until.Before(t.lease.until) {
-		t.lease, t.setback = l, t.clocks.setbackAt(now)
+	setback := t.clocks.setbackAt(now) // first, since it may notice a new one
+	// The ends of two leases compare by the monotonic clock, which misses a suspension.
+	if l := From(now, ttl); l.Remaining(now) < t.remainingAt(now) {
+		t.lease, t.setback = l, setback
 		t.resetTimer()
 	}
 	return shorter
@@ -180,9 +182,9 @@ func (t *Term) Extended(sent time.Time, ttl time.Duration) {
 	}
 	t.epoch++
 	t.renewErr = nil
-	last, setback, renewed := t.lease, t.setback, t.confirmed.After(sent)
+	last, setback, left, renewed := t.lease, t.setback, t.remaining(), t.confirmed.After(sent)
 	t.confirm(sent, ttl)
-	if renewed && last.until.After(t.lease.until) {
+	if renewed && left > t.remaining() {
 		t.lease, t.setback = last, setback
 	}
 	t.resetTimer()

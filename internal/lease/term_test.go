@@ -500,3 +500,38 @@ func TestOnlyLastingClockDifferencesAreJumps(t *testing.T) {
 		})
 	}
 }
+
+// The monotonic clock stops during a suspension, so it cannot tell which of two leases
+// ends first.
+func TestLeasesAreComparedByRemainingTime(t *testing.T) {
+	for name, c := range map[string]struct {
+		steps []time.Duration // of the wall clock
+		left  time.Duration
+	}{
+		"long suspension":        {[]time.Duration{59 * time.Minute}, time.Minute - Margin(time.Hour)},
+		"short suspension":       {[]time.Duration{time.Minute}, 30*time.Minute - Margin(30*time.Minute)},
+		"setback":                {[]time.Duration{-time.Hour}, 30*time.Minute - Margin(30*time.Minute)},
+		"suspension and setback": {[]time.Duration{59 * time.Minute, -time.Hour}, time.Minute - Margin(time.Hour)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			machine := new(clocktest.Clock)
+			clocks, began := &Clocks{Now: machine.Now}, time.Now()
+			term := start(t, clocks, time.Hour)
+			for _, step := range c.steps {
+				clocks.tick()
+				machine.Suspend(step)
+			}
+			term.Shorten(30 * time.Minute)
+			require.InDelta(t, c.left, term.Remaining(), float64(time.Second+time.Since(began)))
+		})
+	}
+	t.Run("renewal overtakes extension", func(t *testing.T) {
+		machine := new(clocktest.Clock)
+		term := start(t, &Clocks{Now: machine.Now}, time.Hour)
+		sent := machine.Now().Add(-time.Second)
+		machine.Suspend(50 * time.Minute)
+		term.Renewed(term.BeginRenewal(), machine.Now(), nil)
+		term.Extended(sent, 70*time.Minute)
+		require.Greater(t, term.Remaining(), 50*time.Minute)
+	})
+}
