@@ -13,9 +13,13 @@ import (
 	"github.com/redislock/redislock/internal/transport"
 )
 
-// vacateDelay is how long a holder gives its rivals to vacate the other nodes.
-// Shorter critical sections are not worth the request.
-const vacateDelay = 10 * time.Millisecond
+// A holder gives its rivals vacateDelay to leave the other nodes, since shorter critical
+// sections are not worth a request. A distant rival needs longer, so the delay doubles
+// up to maxVacateDelay. A token that stays even then is stale, and left to renewals.
+const (
+	vacateDelay    = 10 * time.Millisecond
+	maxVacateDelay = 640 * time.Millisecond
+)
 
 func (c *claim) Acquire(ctx context.Context, a backend.AcquireAttempt) (r protocol.AcquireReply, err error) {
 	op := c.begin(ctx, c.TTL, c.cutoff(ctx, a))
@@ -52,7 +56,7 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	}
 	contested := func(e *election) bool { return e.contested(max(time.Second, 4*op.lateAfter())) }
 	for runoffs := 0; ; runoffs++ {
-		e := op.elect(op.quorum.nodes, false)
+		e := op.elect(false)
 		r, err = op.conclude(e, func() bool { return e.decided() && !contested(e) })
 		split := !e.won() && e.yes > 0 && contested(e)
 		// On a slow quorum, a runoff can lose a vote to its own late handback.
@@ -68,15 +72,24 @@ func (op *operation) try() (r protocol.AcquireReply, err error) {
 	return r, err
 }
 
-// elect asks nodes for their votes.
-func (op *operation) elect(nodes []*node, ignoreQueue bool) *election {
+// elect asks all nodes for their votes.
+func (op *operation) elect(ignoreQueue bool) *election {
 	op.mu.Lock()
 	defer op.mu.Unlock()
+	e := op.requestVotes(op.quorum.nodes, op.Spec, ignoreQueue)
+	for i, v := range e.votes {
+		op.states[i].lastVote = v.call
+	}
+	return e
+}
+
+// requestVotes starts an election on nodes. op.mu must be held.
+func (op *operation) requestVotes(nodes []*node, spec protocol.Spec, ignoreQueue bool) *election {
 	if op.closed {
 		nodes = nil
 	}
 	args := protocol.VoteArgs{
-		Spec: &op.Spec, Ticket: op.ticketToQueue(), OldTicket: op.registration.OldTicket, Place: op.place,
+		Spec: &spec, Ticket: op.ticketToQueue(), OldTicket: op.registration.OldTicket, Place: op.place,
 		IgnoreQueue: ignoreQueue, Admitted: op.registration.Admitted, Floor: op.bound, Nodes: len(op.states),
 	}
 	e := &election{ballot: op.newBallot()}
@@ -84,9 +97,7 @@ func (op *operation) elect(nodes []*node, ignoreQueue bool) *election {
 		return args.Request(&op.quorum.cfg, op.nodeTimeout, n.rank)
 	})
 	op.track(e.round)
-	for _, n := range nodes {
-		op.states[n.index].lastVote = e.votes[n.index].call
-	}
+	e.take = op.takes
 	return e
 }
 
@@ -132,18 +143,30 @@ func (op *operation) accept(e *election) (protocol.AcquireReply, error) {
 		op.pauseDue = e.sent.Add(e.pauseIn)
 		op.mu.Unlock()
 	}
-	op.after = func() {
-		if e.finish(); len(e.occupied) > 0 {
-			time.AfterFunc(vacateDelay, func() { op.takeRemainingNodes(op.ctx, op.ttl, e.occupied) })
-		}
-	}
+	op.after = func() { op.takeRemainingNodes(e, vacateDelay) }
 	return protocol.AcquireReply{Sent: e.sent, Acquired: true, Fence: fence, Server: e.server, Holders: e.holders}, nil
 }
 
-// takeRemainingNodes asks once more for nodes that a rival or the previous holder
-// had not yet left. A bare majority would not survive the loss of a node.
-func (c *claim) takeRemainingNodes(ctx context.Context, ttl time.Duration, nodes []*node) {
-	op := c.begin(ctx, ttl, time.Time{})
-	defer op.end()
-	op.elect(nodes, true)
+// takeRemainingNodes asks again, after delay, for the nodes that a rival or the previous
+// holder had not yet left in e. A bare majority would not survive the loss of a node.
+func (op *operation) takeRemainingNodes(e *election, delay time.Duration) {
+	if e.finish(); len(e.occupied) == 0 || delay > maxVacateDelay {
+		return
+	}
+	time.AfterFunc(delay, func() {
+		op := op.begin(op.ctx, op.ttl, time.Time{})
+		defer op.end()
+		op.mu.Lock()
+		defer op.mu.Unlock()
+		// Suppose that a renewal has taken one of the nodes since, and Break has freed
+		// it. A new vote there could restore the majority.
+		if op.takes != e.take {
+			return
+		}
+		op.registration.Admitted = true // a reader that has the lock yields to no writer
+		spec := op.Spec
+		spec.TTL = cmp.Or(op.leased, spec.TTL)
+		next := op.requestVotes(e.occupied, spec, true)
+		op.after = func() { op.takeRemainingNodes(next, 2*delay) }
+	})
 }

@@ -28,13 +28,14 @@ type claim struct {
 	closed   bool             // no more nodes may be taken
 	atRisk   bool             // the last extension found no majority
 	ballots  int              // rounds that have asked for votes
+	takes    int              // rounds that can put the token on nodes
 	bound    int64            // the greatest bound of any handback
 	fence    int64            // above all bounds; 0 if unknown
 	ticket   *protocol.Ticket // may be queued; nil if none was sent
 	place    int64            // of the ticket; 0 until it is queued
 	pauseDue time.Time        // a release after this time sets Turn.Pause; zero for never
 	kept     protocol.MinHold // of the release
-	leased   time.Duration    // the TTL at release, which Extend may have changed
+	leased   time.Duration    // the TTL of the last extension or release, or 0
 	replyBy  time.Time        // when the last request for a node should be done
 	tryUntil time.Time        // ends all attempts of a TryAcquire; zero without an explicit timeout
 	states   []nodeState
@@ -45,7 +46,7 @@ type claim struct {
 // nodeState is a claim's state on one node.
 type nodeState struct {
 	cleanup.State
-	lastVote *transport.Call // the request of the latest election, or nil
+	lastVote *transport.Call // the request of the latest election on all nodes, or nil
 }
 
 // Claim returns the claim of spec's token.
@@ -108,6 +109,7 @@ func (c *claim) cleanupTask(ctx context.Context, n *node, s cleanup.State) *clea
 
 // track records a round that can put the token on nodes. c.mu must be held.
 func (c *claim) track(r *round) {
+	c.takes++
 	for i, v := range r.votes {
 		if v.call != nil {
 			c.states[i].Track(v.call)

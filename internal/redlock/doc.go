@@ -98,6 +98,9 @@
 // Tries have no order to settle a tie, so those that won a vote hold a runoff,
 // after delays that differ. A waiter without a ticket delays its recount likewise.
 //
+// The winner of a tie has a bare majority. It asks for the other nodes until the losers
+// have left them, for a second or two; see takeRemainingNodes.
+//
 // # Pauses
 //
 // Clients that poll have no ticket, and would never find a busy name free. So now

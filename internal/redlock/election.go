@@ -11,6 +11,7 @@ import (
 // An election is a ballot for an acquisition, with what the nodes replied.
 type election struct {
 	*ballot
+	take     int // its number among the claim's takes
 	refusals []protocol.Vote
 	occupied []*node       // refused because of another caller of this library
 	server   int64         // the latest server time, in µs

@@ -165,6 +165,7 @@ func (op *operation) reelect(a backend.ExtendAttempt) *reelection {
 			n.health.probeNow()
 		}
 	}
+	op.leased = a.TTL
 	r := &reelection{ballot: op.newBallot(), available: make(map[*node]string), longer: make(map[*node]int64)}
 	r.round = op.send(op.quorum.nodes, r.record, func(n *node) transport.Request {
 		args := protocol.ExtendArgs{

@@ -143,8 +143,8 @@ func (op *operation) sweep(r *round) {
 }
 
 // minHoldOn returns the minimum hold on n. Clocks differ, so each node counts
-// from its reply to the latest election, if there is one. An earlier vote may be
-// much older than the lock. c.mu must be held.
+// from its reply to the election that was won, if there is one. Any other vote may be
+// much older or newer than the lock. c.mu must be held.
 func (c *claim) minHoldOn(n *node) protocol.MinHold {
 	kept := c.kept
 	if call := c.states[n.index].lastVote; kept.Least > 0 && call != nil && !call.InFlight() {

@@ -89,7 +89,7 @@ func (op *operation) awaitMajority(a backend.AcquireAttempt) error {
 // collectVotes holds a waiter's election and any recounts, and returns the last.
 func (op *operation) collectVotes(ignoreQueue bool) (*election, protocol.AcquireReply, error) {
 	for {
-		e := op.elect(op.quorum.nodes, ignoreQueue)
+		e := op.elect(ignoreQueue)
 		e.recounted = op.recounts < maxRecounts && e.hangsOnSlowNode(op.wait)
 		r, err := op.conclude(e, e.waitKnown)
 		if !e.recounted || op.wait.Err() != nil {

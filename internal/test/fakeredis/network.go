@@ -138,3 +138,11 @@ func (r *Redis) AddLatency() { r.SetRTT(RTT) }
 func (r *Redis) SetRTT(d time.Duration) {
 	r.Net.SetLatency(func() time.Duration { return d / 2 })
 }
+
+// ConnectOver returns a client with a network of its own, as for a host at a distance.
+func (r *Redis) ConnectOver(rtt time.Duration) (*Network, *redis.Client) {
+	n := newNetwork(r.Miniredis)
+	r.T.Cleanup(n.Close)
+	n.SetLatency(func() time.Duration { return rtt / 2 })
+	return n, r.Connect(func(o *redis.Options) { o.Dialer = n.Dial })
+}
