@@ -38,7 +38,7 @@ func LimitOf(ctx context.Context) (limit time.Duration, reached bool) {
 // a timeout if [Limited] ended ctx.
 func ContextError(ctx context.Context) error {
 	if _, reached := LimitOf(ctx); reached {
-		return &timeout{classified: classified{text: context.Cause(ctx).Error(), class: replyLost}, shareable: true}
+		return &timeout{classified{text: context.Cause(ctx).Error(), class: replyLost}}
 	}
 	return own.ContextError(ctx)
 }

@@ -47,10 +47,9 @@ func (f *classified) known() Class        { return f.class }
 // A timeout is an Error with the Timeout method of net.Error. It is a separate
 // type because errors.As stops at the first error that has the method, whatever
 // the method returns.
-type timeout struct {
-	classified
-	shareable bool // the text contains nothing specific to one caller
-}
+//
+// Its text contains nothing specific to one caller; see [Shareable].
+type timeout struct{ classified }
 
 func (*timeout) Timeout() bool { return true }
 
@@ -78,20 +77,12 @@ func timedOut(what string, waited time.Duration, why string, class Class) error 
 	if why != "" {
 		text += ": " + why
 	}
-	return &timeout{classified: classified{text: text, class: class}, shareable: true}
+	return &timeout{classified{text: text, class: class}}
 }
 
 // NotSent wraps the error of a request that was never written.
 func NotSent(err error) error {
 	return &classified{text: "not sent: " + err.Error(), cause: err, class: Classify(err) &^ maybeExecuted}
-}
-
-// Resent returns the error for a command that the client resent after err and
-// that then got no reply. It does not wrap err, which would suggest that
-// nothing was executed. It is a timeout because the command may still run.
-func Resent(err error) error {
-	text := "no reply from Redis when it was sent again after: " + err.Error()
-	return &timeout{classified: classified{text: text, class: replyLost}}
 }
 
 // Redirected wraps a redirect that a cluster client has given up following. The
@@ -101,7 +92,8 @@ func Redirected(err error) error {
 }
 
 // Unconfirmed returns the error for a request that was executed, but whose
-// replay for WAIT was refused with err. Like Resent, it does not wrap err.
+// replay for WAIT was refused with err. It does not wrap err, which would suggest
+// that nothing was executed.
 func Unconfirmed(err error) error {
 	text := "could not wait for replicas: " + err.Error()
 	if IsRedirect(err) {

@@ -35,7 +35,7 @@ func Shareable(err error) error {
 	var reply redis.Error
 	var certificate *tls.CertificateVerificationError
 	switch {
-	case own.As(err, &t) && t.shareable:
+	case own.As(err, &t):
 		return t
 	case own.As(err, &op):
 		return ExplainDial(op)

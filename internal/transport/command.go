@@ -73,10 +73,10 @@ func (cmd *NoRetryCmd) Args() []any {
 // NoRetry stops go-redis from retrying the command, or a pipeline with it.
 func (*NoRetryCmd) NoRetry() bool { return true }
 
-// recordWrites makes cmd count its writes and optionally keep their arguments.
+// recordWrites installs a writeRecorder, which optionally keeps the arguments.
 func (cmd *NoRetryCmd) recordWrites(keepArgs bool) {
 	args := cmd.Cmd.Args()
-	cmd.writes = &writeRecorder{text: args[1].(string)}
+	cmd.writes = &writeRecorder{cmd: &cmd.Cmd, text: args[1].(string)}
 	if keepArgs {
 		cmd.writes.args = args
 	}
@@ -130,8 +130,6 @@ func (cmd *NoRetryCmd) result(tripErr error) (string, error) {
 		return text, nil
 	case own.Is(err, redis.Nil): // a redis.Error, but not a refusal
 		return "", Unexpected("nil")
-	case cmd.writes != nil && !cmd.writes.explains(err):
-		return "", failure.Resent(err)
 	}
 	return "", cmd.markUnsent(err)
 }

@@ -8,10 +8,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/redislock/redislock/internal/failure"
-	"github.com/redislock/redislock/internal/own"
 )
 
-// go-redis does not report whether or how often it wrote a command. The types
+// go-redis does not report whether or when it wrote a command. The types
 // in this file find out by standing in for an argument: go-redis has to call
 // MarshalBinary to write one. Hooks that log the command call String instead.
 
@@ -57,33 +56,25 @@ func (s *writeSensor) neverWritten(args []any) bool {
 	return s.installed() && args[len(args)-1] == any(s) && !s.written.Load()
 }
 
-// A writeRecorder is an argument that counts the writes of its command.
+// A writeRecorder is an argument that resets its command at each write.
+//
+// A cluster client resends a command that was redirected or found no connection.
+// If the pipeline then breaks, go-redis fails only the commands that have no error
+// yet. The earlier error would wrongly suggest that nothing was executed.
 type writeRecorder struct {
-	text  string
-	count int
-	args  []any // the command's arguments, if they are to be recorded
-	last  []any // a copy of args from the last write
+	cmd  *redis.Cmd
+	text string
+	args []any // the command's arguments, if they are to be recorded
+	last []any // a copy of args from the last write
 }
 
 func (w *writeRecorder) MarshalBinary() ([]byte, error) {
-	w.count++
+	// A hook may call this after the round trip, and must not hide a lost reply.
+	if !failure.MaybeExecuted(w.cmd.Err()) {
+		w.cmd.SetErr(nil)
+	}
 	w.last = slices.Clone(w.args)
 	return []byte(w.text), nil
 }
 
 func (w *writeRecorder) String() string { return w.text }
-
-// explains reports whether err can be the outcome of the last write. A cluster
-// client resends a command that was redirected or found no connection. If the
-// pipeline then breaks before the reply, go-redis leaves the earlier error in
-// place, which wrongly suggests that nothing was executed.
-func (w *writeRecorder) explains(err error) bool {
-	var reply redis.Error
-	switch {
-	case failure.IsRedirect(err):
-		return w.count <= 1
-	case own.As(err, &reply):
-		return true
-	}
-	return w.count == 0 || failure.MaybeExecuted(err)
-}

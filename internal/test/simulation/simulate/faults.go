@@ -41,7 +41,7 @@ var faults = []fault{
 		{"lua/extend.lua", " and tonumber(now()) <= tonumber(deadline)", ""},
 	}},
 	{"a batch that a cluster client resends keeps its first error", "reshard", []patch{
-		{"internal/transport/command.go", "!cmd.writes.explains(err)", "false"},
+		{"internal/transport/writes.go", "w.cmd.SetErr(nil)", ""},
 	}},
 	{"a suspension goes unnoticed after the wall clock was set back", "laptop", []patch{
 		{"internal/lease/clocks.go", "terms := make(", `if c.marks[0].lag(c.now()) > -time.Millisecond {
