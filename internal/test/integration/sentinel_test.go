@@ -124,12 +124,13 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 	d := &sentinelRig{Sentinel: redisserver.StartSentinel(t, 0), log: &logRecorder{}}
 	misnamed := func(o *redis.FailoverOptions) { o.MasterName, o.DialerRetries = "typo", 1 }
 
-	for kind, client := range map[string]redislock.Client{
-		"NewFailoverClient":        d.Client(t, misnamed),
-		"NewFailoverClusterClient": d.ClusterClient(t, misnamed),
+	for kind, connect := range map[string]func(*testing.T) redislock.Client{
+		"NewFailoverClient":        func(t *testing.T) redislock.Client { return d.Client(t, misnamed) },
+		"NewFailoverClusterClient": func(t *testing.T) redislock.Client { return d.ClusterClient(t, misnamed) },
 	} {
 		t.Run(kind, func(t *testing.T) {
 			ctx := t.Context()
+			var client redislock.Client
 			for name, call := range map[string]func(*redislock.Locker) error{
 				"Acquire": func(lk *redislock.Locker) error { return errOf(lk.Acquire(ctx, "a", time.Minute)) },
 				"AcquireAll": func(lk *redislock.Locker) error {
@@ -148,20 +149,28 @@ func TestServerSentinelsDoNotKnowTheMasterName(t *testing.T) {
 					return errOf(redislock.New(client, redislock.WithReplicas(1, patience)).TryAcquire(ctx, "a", time.Minute))
 				},
 			} {
-				var lk *redislock.Locker
+				// Each attempt has a client of its own, which its subtest closes. A call
+				// that stalls starts reloads of the topology. go-redis 9.22 runs them
+				// one at a time, so they would stall the client's next call too.
 				var err error
 				eventually(func() bool {
-					lk = redislock.New(client)
-					err = call(lk)
+					t.Run(name, func(t *testing.T) {
+						client = connect(t)
+						lk := redislock.New(client)
+						if err = call(lk); timedOut(err) {
+							return
+						}
+						assert.ErrorContains(t, err, unknownMaster)
+						assert.NotErrorIs(t, err, redis.Nil)
+						assert.False(t, failure.MaybeExecuted(err))
+
+						bounded, cancel := context.WithTimeout(ctx, soon)
+						defer cancel()
+						assert.NoError(t, lk.Drain(bounded), "nothing was sent, so there is nothing to undo")
+					})
 					return !timedOut(err)
 				})
-				assert.ErrorContains(t, err, unknownMaster, name)
-				assert.NotErrorIs(t, err, redis.Nil, name)
-				assert.False(t, failure.MaybeExecuted(err), name)
-
-				bounded, cancel := context.WithTimeout(ctx, soon)
-				assert.NoError(t, lk.Drain(bounded), "%s sent nothing, so there is nothing to undo", name)
-				cancel()
+				assert.False(t, timedOut(err), "%s: %v", name, err)
 			}
 		})
 	}
