@@ -378,7 +378,8 @@ func ExampleLocker_TryAcquire() {
 	// released: true
 }
 
-// Resume adopts a lock by its token, typically in another process.
+// Resume adopts a lock by its token, typically in another process. Add
+// WithNewToken if the token can arrive twice.
 func ExampleLocker_Resume() {
 	client, server := exampleRedis()
 	defer server.Close()
@@ -428,9 +429,10 @@ func ExampleLock_Detach() {
 	fmt.Println("still locked:", server.Exists("lock:order:42"))
 
 	// The other process must resume within a minute of the last renewal.
-	lock, err := locker.Resume(ctx, "order:42", job.Token, time.Minute, redislock.WithWatchdog())
+	// WithNewToken keeps a duplicate of the message from resuming the lock too.
+	lock, err := locker.Resume(ctx, "order:42", job.Token, time.Minute, redislock.WithNewToken(), redislock.WithWatchdog())
 	if errors.Is(err, redislock.ErrNotHeld) {
-		panic("the lock expired before it was resumed")
+		panic("the lock has expired, or was already resumed")
 	}
 	if err != nil {
 		panic(err)

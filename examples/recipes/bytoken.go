@@ -20,7 +20,7 @@ func checkOut(ctx context.Context, locker *redislock.Locker, document string) (t
 
 func checkIn(ctx context.Context, locker *redislock.Locker, document, token string) error {
 	ctx = context.WithoutCancel(ctx) // the user may have closed the page
-	lock, err := locker.Resume(ctx, "document:"+document, token, 30*time.Second)
+	lock, err := locker.Resume(ctx, "document:"+document, token, 30*time.Second, redislock.WithNewToken())
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"io"
 	"log"
 	"log/slog"
 	"strings"
@@ -196,6 +197,67 @@ func TestReleaseByToken(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorIs(t, checkIn(ctx, there, "7", first), redislock.ErrNotHeld)
 		require.NoError(t, checkIn(ctx, here, "7", second))
+	})
+}
+
+// A slowClient takes 10 ms to deliver each reply, or err if that is set.
+type slowClient struct {
+	*redis.Client
+	err error
+}
+
+func (c slowClient) Process(ctx context.Context, cmd redis.Cmder) error {
+	err := c.Client.Process(ctx, cmd)
+	time.Sleep(10 * time.Millisecond)
+	if err == nil && c.err != nil {
+		cmd.SetErr(c.err)
+	}
+	return cmd.Err()
+}
+
+func TestDoubleClickChecksInOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		client := slowClient{Client: r.Client()}
+		ctx, here, there := t.Context(), redislock.New(client), redislock.New(client)
+		for _, other := range []*redislock.Locker{there, here} {
+			token, err := checkOut(ctx, here, "7")
+			require.NoError(t, err)
+			done := make(chan error)
+			go func() { done <- checkIn(ctx, other, "7", token) }()
+			winner, loser := checkIn(ctx, here, "7", token), <-done
+			if winner != nil {
+				winner, loser = loser, winner
+			}
+			require.NoError(t, winner)
+			require.ErrorContains(t, loser, "redislock: resume", "one call should fail before it saves")
+			require.ErrorIs(t, loser, redislock.ErrNotHeld)
+		}
+	})
+}
+
+func TestCheckInWithoutRepliesUsesUpItsToken(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		ctx, deaf := t.Context(), redislock.New(slowClient{r.Client(), io.EOF})
+		token, err := checkOut(ctx, r.Locker(), "7")
+		require.NoError(t, err)
+		require.ErrorIs(t, checkIn(ctx, deaf, "7", token), io.EOF)
+		require.ErrorIs(t, checkIn(ctx, r.Locker(), "7", token), redislock.ErrNotHeld)
+
+		require.NoError(t, deaf.Drain(ctx))
+		_, err = checkOut(ctx, r.Locker(), "7")
+		require.NoError(t, err)
+	})
+}
+
+func TestCheckInThatNeverArrivedCanBeRetried(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *redislocktest.Redis) {
+		token, err := checkOut(t.Context(), r.Locker(), "7")
+		require.NoError(t, err)
+		r.Down()
+		require.Error(t, checkIn(t.Context(), r.Locker(), "7", token))
+		r.Up()
+		time.Sleep(time.Minute) // cleanup must not free the document
+		require.NoError(t, checkIn(t.Context(), r.Locker(), "7", token))
 	})
 }
 
