@@ -142,16 +142,18 @@ func FuzzShellWords(f *testing.F) {
 // FuzzLockFile checks that a token comes from the file, that Windows line ends
 // do not matter, and that no error quotes the file.
 func FuzzLockFile(f *testing.F) {
-	addRandomSeeds(f, sampleLockFile, "LOCK_TOKEN=", sampleToken, "LOCK_FENCE=1", "A=b", "\n", "\r\n", "#", " ", "\ufeff", "\xff\xfe", "\x00")
+	addRandomSeeds(f, sampleLockFile, "LOCK_TOKEN=", sampleToken, "LOCK_FENCE=1", "A=b", "\n", "\r\n", "#", " ", "\ufeff", "\xff\xfe", "\x00",
+		"\r", "export ", `"`, "'", " # ")
 	f.Fuzz(func(t *testing.T, text string) {
 		token, err := parseLockFile(text)
 		if err != nil {
-			require.Regexp(t, `^(line \d+ is not NAME=VALUE|line \d+ has a second LOCK_TOKEN|it lacks a valid LOCK_TOKEN or LOCK_FENCE)$`, err.Error())
+			require.Regexp(t, `^(line \d+ is not NAME=VALUE|line \d+ has a second LOCK_TOKEN|`+
+				`it lacks a valid LOCK_TOKEN or LOCK_FENCE: LOCK_(TOKEN|FENCE) is (missing or empty|malformed))$`, err.Error())
 			return
 		}
 		require.Len(t, token, len(sampleToken))
-		require.Contains(t, strings.ReplaceAll(text, "\x00", ""), "LOCK_TOKEN="+token)
-		for _, same := range []string{strings.ReplaceAll(text, "\n", "\r\n"), formatLockFile(token, 1)} {
+		require.Regexp(t, `LOCK_TOKEN=["']?`+token, strings.ReplaceAll(text, "\x00", ""))
+		for _, same := range []string{strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r"), formatLockFile(token, 1)} {
 			again, err := parseLockFile(same)
 			require.NoError(t, err)
 			require.Equal(t, token, again)

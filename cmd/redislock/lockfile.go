@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -20,7 +21,8 @@ import (
 const maxLockFile = 64 << 10
 
 var (
-	variableLine = regexp.MustCompile(`^(\w+)=(.*)$`)
+	variableLine = regexp.MustCompile(`^(?:export\s+)?(\w+)=(.*?)(?:\s+#.*)?$`)
+	lineEnd      = regexp.MustCompile(`\r\n?|\n`)
 	tokenValue   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 	fenceValue   = regexp.MustCompile(`^\d+$`)
 )
@@ -36,24 +38,34 @@ func parseLockFile(text string) (token string, err error) {
 		text = strings.ReplaceAll(text[2:], "\x00", "") // ASCII in UTF-16, as from PowerShell
 	}
 	var fence string
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for i, line := range lineEnd.Split(strings.TrimPrefix(text, "\ufeff"), -1) {
 		line = strings.TrimSpace(line)
 		switch v := variableLine.FindStringSubmatch(line); {
 		case line == "", line[0] == '#':
 		case v == nil:
 			return "", fmt.Errorf("line %d is not NAME=VALUE", i+1)
-		case v[1] == "LOCK_TOKEN" && token != "" && token != v[2]:
+		case v[1] == "LOCK_TOKEN" && token != "" && token != unquote(v[2]):
 			return "", fmt.Errorf("line %d has a second LOCK_TOKEN", i+1)
 		case v[1] == "LOCK_TOKEN":
-			token = v[2]
+			token = unquote(v[2])
 		case v[1] == "LOCK_FENCE":
-			fence = v[2]
+			fence = unquote(v[2])
 		}
 	}
-	if !tokenValue.MatchString(token) || !fenceValue.MatchString(fence) {
-		return "", errors.New("it lacks a valid LOCK_TOKEN or LOCK_FENCE")
+	if err := cmp.Or(checkVariable("LOCK_TOKEN", token, tokenValue), checkVariable("LOCK_FENCE", fence, fenceValue)); err != nil {
+		return "", fmt.Errorf("it lacks a valid LOCK_TOKEN or LOCK_FENCE: %w", err)
 	}
 	return token, nil
+}
+
+func checkVariable(name, value string, valid *regexp.Regexp) error {
+	switch {
+	case value == "":
+		return fmt.Errorf("%s is missing or empty", name)
+	case !valid.MatchString(value):
+		return fmt.Errorf("%s is malformed", name)
+	}
+	return nil
 }
 
 // readLockFile returns the token in a file. If there is no such file, the error
