@@ -162,3 +162,12 @@ func TestStepsDoNotProlongLostToken(t *testing.T) {
 	s.exits(0, "acquire -ttl 1h -file next a")
 	requireUnchanged()
 }
+
+func TestReleaseSaysThatServersDisagree(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, redisserver.StartMany(t, 3)...)
+	s.exits(0, "acquire -ttl 1h -file f a")
+	s.servers[0].Do(t, "flushall")
+	s.servers[1].Kill()
+	require.Regexp(t, `2 in favor, 0 against; .*; the servers that answered disagree`, s.exits(69, "release -file f a"))
+}

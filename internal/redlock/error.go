@@ -24,6 +24,9 @@ func (e *Error) Error() string {
 		b.WriteString("; ")
 		b.WriteString(cause.Error())
 	}
+	if e.yes >= e.need { // a survey counts every reply as in favor
+		b.WriteString("; the servers that answered disagree")
+	}
 	return b.String()
 }
 

@@ -106,6 +106,7 @@ func TestRoundFailureNamesNodes(t *testing.T) {
 		r.waitUntil(t.Context(), r.decided)
 		err = r.noQuorum()
 		require.ErrorContains(t, err, "no quorum (2 of 3 needed): 0 in favor, 1 against; node 2: broken pipe; node 3: ")
+		require.NotContains(t, err.Error(), "disagree")
 		require.True(t, failure.IsOutage(err))
 		require.True(t, failure.MaybeExecuted(err), "node 3 may execute it late")
 		require.True(t, isOpposed(err))
