@@ -39,11 +39,11 @@ func subcommands() []subcommand {
 		},
 		{
 			name: "extend", args: "-ttl DURATION -file FILE NAME", summary: "set the lease of a lock from acquire", description: aboutExtend,
-			flags: flags{(*options).fixedTTLFlag, (*options).fileFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: extend,
+			flags: flags{(*options).fixedTTLFlag, (*options).fileFlag, (*options).outageFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: extend,
 		},
 		{
 			name: "release", args: "-file FILE NAME", summary: "free a lock from acquire", description: aboutRelease,
-			flags: flags{(*options).fileFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: release,
+			flags: flags{(*options).fileFlag, (*options).outageFlag}, takesNames: true, minArgs: 1, maxArgs: 1, run: release,
 		},
 		{
 			name: "ls", alias: "list", args: "[PATTERN]", summary: "list the names that are taken", description: aboutList,

@@ -22,6 +22,8 @@ func TestCompletion(t *testing.T) {
 		"redislock acq":                    "acquire",
 		"redislock acquire -":              "-cacert -cert -cluster -file -key -limit -metadata -node-timeout -prefix -redis -replicas -sentinel -shared -try -ttl -wait",
 		"redislock extend -t":              "-ttl",
+		"redislock extend -w":              "-wait",
+		"redislock release -w":             "-wait",
 		"redislock release -file ":         "",
 		"redislock release -file f ord":    "order:42",
 		"redislock run -m":                 "-max-hold -metadata -min-hold",

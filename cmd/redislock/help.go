@@ -103,8 +103,8 @@ and exits. The name stays taken until release, or until the lease ends. Prefer
 run where one command suffices.
 
   redislock acquire -ttl 1h -wait 30m -file staging.lock staging
-  redislock extend -ttl 1h -file staging.lock staging
-  redislock release -file staging.lock staging
+  redislock extend -ttl 1h -wait 2m -file staging.lock staging
+  redislock release -wait 2m -file staging.lock staging
 
 Nothing renews the lease or stops the work, so the timeouts of the steps must
 add up to less than -ttl, counted from the last acquire or extend.
@@ -133,10 +133,11 @@ with 0, so a cleanup step can call it even if acquire has failed.
 
 The status is 74 if the token no longer holds the name: the work may have
 overlapped another holder's. After any failure FILE stays, so status 69 allows a
-retry. That retry exits with 74 if the first attempt did free the lock.
+retry. That retry exits with 74 if the first attempt did free the lock. The
+retries of -wait do not mistake that for a loss.
 
-A failed release can add 30s to the lease. A shared holder's lease then ends 30s
-after the longest lease of any holder.`
+A failed release can add 30s to the lease, plus the time that it waited. A shared
+holder's lease then ends that long after the longest lease of any holder.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
 Names do not include the prefix. The table shortens long metadata. With -json

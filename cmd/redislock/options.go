@@ -105,6 +105,11 @@ func (o *options) fileFlag(flags *flag.FlagSet) {
 	flags.StringVar(&o.file, "file", "", "the `FILE` in which acquire stores the lock's token (required)")
 }
 
+// outageFlag defines the -wait of a subcommand that has its lock already.
+func (o *options) outageFlag(flags *flag.FlagSet) {
+	flags.Var(&o.wait, "wait", "keep trying for `DURATION` while Redis is unavailable (default: do not wait)")
+}
+
 // setShared parses -shared. Turning it off also drops an earlier -limit.
 func (o *options) setShared(text string) (err error) {
 	if o.shared, err = strconv.ParseBool(text); !o.shared {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -39,7 +40,7 @@ func (w *waiter) outlastOutage(ctx context.Context, request func() error) error 
 		}
 		if !w.outageReported {
 			w.outageReported = true
-			w.notices.addf("the job cannot start; trying again for up to %s: %s",
+			w.notices.addf("%s; trying again for up to %s: %s", cmp.Or(w.outageNotice, "the job cannot start"),
 				formatDuration(left), inFlags(w.servers.withLockName(err).Error()))
 		}
 		select {

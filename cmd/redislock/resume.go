@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,28 @@ import (
 	"github.com/redislock/redislock"
 )
 
+// A step is the state of extend or release. It catches no terminating signal,
+// since it has nothing to undo.
+type step struct{ waiter }
+
+func newStep(o *options) *step {
+	surviveClosedPipe()
+	return &step{waiter{options: o, startBy: time.Now().Add(o.wait.value), outageNotice: "the request failed"}}
+}
+
+// retry is like outlastOutage, but a lost lock is final.
+func (s *step) retry(ctx context.Context, request func() error) error {
+	defer s.notices.flush()
+	var last error
+	err := s.outlastOutage(ctx, func() error {
+		if last = request(); isLoss(last) {
+			return nil
+		}
+		return last
+	})
+	return cmp.Or(err, last)
+}
+
 func extend(o *options, args arguments) error {
 	if !o.fixedTTL.given || o.file == "" {
 		return usageErrorf("extend needs -ttl and -file, as in: redislock extend -ttl 1h -file staging.lock staging")
@@ -19,14 +42,15 @@ func extend(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
+	s := newStep(o)
 	ctx, name := context.Background(), args.all()[0]
-	locker, err := o.servers.connect(ctx, o.fixedTTL.value, noRetry)
+	locker, err := o.servers.connect(ctx, o.fixedTTL.value, s.retry)
 	if err != nil {
 		return err
 	}
-	lock, err := resume(ctx, locker, name, token, func(time.Duration) time.Duration { return o.fixedTTL.value })
+	lock, err := s.resume(ctx, locker, name, token, func(time.Duration) time.Duration { return o.fixedTTL.value })
 	if err == nil {
-		err = o.spread(ctx, locker, lock)
+		err = s.retry(ctx, func() error { return o.spread(ctx, locker, lock) })
 	}
 	if err != nil {
 		return o.resumeError(locker, err)
@@ -41,15 +65,25 @@ func extend(o *options, args arguments) error {
 // It inspects the name first. On a quorum, even a Resume that fails would prolong
 // the token on a server that has kept it. Inspect shows no token for a shared or
 // revoked name, so there only Resume can tell.
-func resume(ctx context.Context, locker *redislock.Locker, name, token string, ttl func(left time.Duration) time.Duration) (*redislock.Lock, error) {
-	info, err := locker.Inspect(ctx, name)
+func (s *step) resume(ctx context.Context, locker *redislock.Locker, name, token string, ttl func(left time.Duration) time.Duration) (*redislock.Lock, error) {
+	var info redislock.Info
+	err := s.retry(ctx, func() (err error) {
+		info, err = locker.Inspect(ctx, name)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
 	if info.Token != token && !info.Shared && !info.Revoked {
 		return nil, fmt.Errorf("%q: %w", name, redislock.ErrNotHeld)
 	}
-	return locker.Resume(ctx, name, token, ttl(info.TTL))
+	// Inspecting again would let each failed attempt add to the lease.
+	var lock *redislock.Lock
+	err = s.retry(ctx, func() (err error) {
+		lock, err = locker.Resume(ctx, name, token, ttl(info.TTL))
+		return err
+	})
+	return lock, err
 }
 
 // spread extends the lock again, so that every server of a quorum has the full
@@ -80,26 +114,38 @@ func release(o *options, args arguments) error {
 	if err != nil {
 		return err
 	}
+	s := newStep(o)
 	// A release needs no replicas, but under -replicas its Resume would.
 	ctx, name := context.Background(), args.all()[0]
-	locker, err := o.servers.connect(ctx, defaultTTL, noRetry, redislock.WithStrictReplicas(0, defaultTTL))
+	locker, err := o.servers.connect(ctx, defaultTTL, s.retry, redislock.WithStrictReplicas(0, defaultTTL))
 	if err != nil {
-		return err
+		return withReleaseAdvice(err)
 	}
 	// This lease stays if the release fails, so it must not cut the holder short. For a
 	// reader, left is the longest lease of any holder, since its own is unknown.
-	lock, err := resume(ctx, locker, name, token, func(left time.Duration) time.Duration { return left + defaultTTL })
+	lock, err := s.resume(ctx, locker, name, token, func(left time.Duration) time.Duration { return left + defaultTTL })
 	if err == nil {
-		err = lock.Release(ctx)
+		// Only this handle knows that an unanswered attempt may have freed the lock.
+		err = s.retry(ctx, func() error { return lock.Release(ctx) })
 	}
 	if err != nil {
-		return o.resumeError(locker, err)
+		return withReleaseAdvice(o.resumeError(locker, err))
 	}
 	o.servers.drain(locker)
 	if err := os.Remove(o.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		warnf("the lock is released, but %v", fileError("delete", o.file, err))
 	}
 	return nil
+}
+
+// withReleaseAdvice adds how to free the name if err has statusNoRedis.
+func withReleaseAdvice(err error) error {
+	var exit *exitError
+	if !errors.As(err, &exit) || exit.status != statusNoRedis {
+		return err
+	}
+	return withStatus(statusNoRedis, fmt.Errorf("%w\nthe name may stay taken until its lease ends: "+
+		"repeat this release, or use redislock break if redislock show still lists this holder", err))
 }
 
 // resumeError returns the result of an extend or release that has failed.

@@ -18,11 +18,12 @@ import (
 type waiter struct {
 	*options
 	names   []string
-	startBy time.Time // the end of -wait; zero unless a run with -once may wait
+	startBy time.Time // the end of -wait; zero unless outages are outlasted
 	locker  *redislock.Locker
 	notices notices
 
-	outageReported bool // outlastOutage has printed its notice
+	outageNotice   string // how the notice of outlastOutage begins, if there is no job
+	outageReported bool   // outlastOutage has printed its notice
 }
 
 // connect sets w.locker, and checks that waiting cannot deadlock. If ctx ends,
