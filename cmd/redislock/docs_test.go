@@ -230,13 +230,23 @@ func TestDocsUnitFile(t *testing.T) {
 	require.Equal(t, setting("SuccessExitStatus"), strconv.Itoa(active.wait()))
 }
 
+var workflowStep = regexp.MustCompile(`(?m)^[ -]+run: (.*)$`)
+
+// startStep starts step i of the manual's workflow in dir.
+func startStep(t *testing.T, url, dir string, i int) *process {
+	t.Helper()
+	steps := workflowStep.FindAllStringSubmatch(docBlock(t, "runs-on:"), -1)
+	script := writeScript(t, dir, "step", steps[i][1]+"\n")
+	return startShell(t, url, dir, "RUNNER_TEMP=$PWD GITHUB_RUN_NUMBER=17 exec bash -e "+script)
+}
+
 // One pipeline deploys, one is canceled while it waits, and one takes over and
 // fails. As in GitHub Actions, each step is a script, and the last always runs.
 func TestDocsWorkflow(t *testing.T) {
 	t.Parallel()
-	requirePrograms(t, "bash")
+	requirePrograms(t, "bash", "timeout")
 	workflow := docBlock(t, "runs-on:")
-	steps := regexp.MustCompile(`(?m)^[ -]+run: (.*)$`).FindAllStringSubmatch(workflow, -1)
+	steps := workflowStep.FindAllStringSubmatch(workflow, -1)
 	require.Len(t, steps, 3)
 	require.Contains(t, workflow, "- if: always()\n        run: "+steps[2][1])
 	limits := regexp.MustCompile(`(?s)-ttl (\w+).*timeout-minutes: (\d+)`).FindStringSubmatch(workflow)
@@ -245,15 +255,16 @@ func TestDocsWorkflow(t *testing.T) {
 	timeout, err := parseDuration(limits[2] + "m")
 	require.NoError(t, err)
 	require.Less(t, timeout, ttl)
+	backstop, err := parseDuration(regexp.MustCompile(`\d+m`).FindString(steps[1][1]))
+	require.NoError(t, err)
+	require.Less(t, timeout, backstop, "after TERM, a shell does not wait for its child")
+	require.Less(t, backstop, ttl)
 
 	url := startMiniredis(t)
 	newRunner := func(deploy string) func(step int) *process {
 		dir := t.TempDir()
 		writeScript(t, dir, "deploy.sh", "#!/bin/sh\n"+deploy)
-		return func(step int) *process {
-			script := writeScript(t, dir, "step", steps[step][1]+"\n")
-			return startShell(t, url, dir, "RUNNER_TEMP=$PWD exec bash -e "+script)
-		}
+		return func(step int) *process { return startStep(t, url, dir, step) }
 	}
 	first, canceled, failing := newRunner("redislock show staging"), newRunner(""), newRunner("exit 3")
 	require.Zero(t, first(0).wait())
@@ -272,6 +283,38 @@ func TestDocsWorkflow(t *testing.T) {
 	require.Equal(t, 3, failing(1).wait())
 	require.Zero(t, failing(2).wait())
 	require.Equal(t, statusFree, invoke(t, url, "show", "staging").wait())
+}
+
+// GitHub's runner signals only the step's process, and goes on once that is gone.
+func TestDocsWorkflowStopsCanceledDeploy(t *testing.T) {
+	t.Parallel()
+	requirePrograms(t, "bash", "timeout", "ps")
+	for _, shell := range []string{"sh", "bash"} {
+		for name, setup := range map[string]string{"plain": "", "stubborn": "trap '' INT TERM"} {
+			t.Run(shell+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				s := &site{t: t, dir: t.TempDir(), url: startMiniredis(t)}
+				writeScript(t, s.dir, "deploy.sh", "#!/usr/bin/env "+shell+"\n./tool\necho next >>log")
+				writeScript(t, s.dir, "tool", "#!/bin/sh\n"+setup+"\nwhile echo write >>log; do echo busy; sleep 0.1; done")
+				startStep(t, s.url, s.dir, 0).requireExit(0)
+				deploy := startStep(t, s.url, s.dir, 1)
+				deploy.waitFor(&deploy.stdout, "busy\nbusy\n")
+
+				require.NoError(t, deploy.Process.Signal(syscall.SIGINT))
+				s.eventually(func() bool { return hasExited(deploy.Process.Pid) })
+				startStep(t, s.url, s.dir, 2).requireExit(0)
+				written := s.read("log")
+				require.NotZero(t, deploy.wait()) // also waits for all that share its output
+				require.Equal(t, written, s.read("log"))
+			})
+		}
+	}
+}
+
+// hasExited reports whether a child has exited, without reaping it.
+func hasExited(pid int) bool {
+	state, _ := exec.Command("ps", "-o", "state=", "-p", strconv.Itoa(pid)).Output()
+	return strings.Contains(string(state), "Z")
 }
 
 func TestDocsIgnoredSIGPIPE(t *testing.T) {
