@@ -317,6 +317,34 @@ func hasExited(pid int) bool {
 	return strings.Contains(string(state), "Z")
 }
 
+func TestDocsWorkflowAfterDeadRunner(t *testing.T) {
+	t.Parallel()
+	requirePrograms(t, "bash")
+	s := &site{t: t, dir: t.TempDir(), url: startMiniredis(t)}
+	startStep(t, s.url, s.dir, 0).requireExit(0)
+	require.Contains(t, s.exits(0, "show staging"), "deploy 17")
+	s.exits(0, "revoke staging")
+	s.exits(75, "run -try staging -- true")
+	s.exits(0, "break -yes staging")
+	s.exits(0, "run -try staging -- true")
+	s.exits(74, "extend -ttl 1h -file lock staging") // as a retried job begins
+}
+
+// The first build loses its lock and leaves its file. The second changes its
+// directory.
+func TestHelpExampleInKeptWorkspace(t *testing.T) {
+	t.Parallel()
+	url, dir := startMiniredis(t), t.TempDir()
+	example := strings.Join(regexp.MustCompile(`(?m)^  .*\n`).FindAllString(aboutAcquire, -1), "")
+	build := func(number, work string) *process {
+		script := strings.Replace(example, "redislock release", work+"; redislock release", 1)
+		return startShell(t, url, dir, "set -eu; BUILD_NUMBER="+number+"\n"+script)
+	}
+	build("1", "redislock break -yes staging").requireExit(74)
+	build("2", "mkdir src; cd src").requireExit(0)
+	require.Equal(t, statusFree, invoke(t, url, "show", "staging").wait())
+}
+
 func TestDocsIgnoredSIGPIPE(t *testing.T) {
 	t.Parallel()
 	worker := writeScript(t, t.TempDir(), "worker", "#!/bin/sh\nkill -PIPE $$; echo alive")

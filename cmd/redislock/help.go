@@ -102,16 +102,20 @@ The other subcommands exit with 0, 64 or 69, or as their help describes.`
 and exits. The name stays taken until release, or until the lease ends. Prefer
 run where one command suffices.
 
-  redislock acquire -ttl 1h -wait 30m -file staging.lock staging
-  redislock extend -ttl 1h -wait 2m -file staging.lock staging
-  redislock release -wait 2m -file staging.lock staging
+  file="$PWD/staging-$BUILD_NUMBER.lock"
+  redislock acquire -ttl 1h -wait 30m -file "$file" staging
+  redislock extend -ttl 1h -wait 2m -file "$file" staging
+  redislock release -wait 2m -file "$file" staging
 
 Nothing renews the lease or stops the work, so the timeouts of the steps must
 add up to less than -ttl, counted from the last acquire or extend.
 
-FILE must not exist, so give each pipeline its own. FILE sets LOCK_TOKEN and
-LOCK_FENCE, and a shell can source it. A copy works on another machine. Keep it
-secret: it is enough to release the lock.
+FILE must not exist, so name it after the build. Builds that share a FILE can
+free each other's locks. Use an absolute path, since a release that finds no file
+frees nothing and exits with 0. The file system must support hard links.
+
+FILE sets LOCK_TOKEN and LOCK_FENCE, and a shell can source it. A copy works on
+another machine. Keep it secret: it is enough to release the lock.
 
 The status is 75 if the name is taken, or if the lock is lost before acquire is
 done. It is 128 + n after signal n. A failed acquire releases the lock and

@@ -98,7 +98,7 @@ func readLockFile(path string) (token string, err error) {
 func checkNewFile(path string) error {
 	switch _, err := os.Lstat(path); {
 	case err == nil:
-		return usageErrorf("%q exists already: release its lock or delete it, and give each pipeline a file of its own", path)
+		return usageErrorf("%q exists already: release its lock or delete it, and give each pipeline a file of its own, named after the build", path)
 	case !errors.Is(err, fs.ErrNotExist):
 		return fileError("create", path, err)
 	}
