@@ -43,7 +43,7 @@ var contenders = map[string]contender{
 // Four hosts start together, and split the votes. One server fails at a random time
 // within the winner's first TTL.
 func TestQuorumWinnerOfSplitVoteOutlastsOneServer(t *testing.T) {
-	redisserver.SkipIfShort(t)
+	redisserver.Long(t)
 	t.Parallel()
 	const seeds = 40
 	var worlds, losses int
