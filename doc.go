@@ -50,7 +50,8 @@
 // they state.
 //
 // A delayed request can shorten or end a lease that another handle has resumed with
-// the same token; see [Lock.Detach].
+// the same token; see [Lock.Detach]. A second handle can shorten it too; see
+// [Locker.Resume].
 //
 // [Locker.Check] reports some risky settings, but it does not see clocks.
 //
