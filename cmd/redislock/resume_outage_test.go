@@ -171,3 +171,29 @@ func TestStepsGiveUpOnOutage(t *testing.T) {
 		s.requireHolder("f")
 	})
 }
+
+// The request to shorten the lease outlives its connection, and runs after the next step.
+func TestLateCutOfEarlierStepLeavesLeaseAlone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, redisserver.Start(t))
+	s.exits(0, "acquire -ttl 1h -file f a")
+	view, relays := s.behindRelays()
+	dropped := make(chan []string, 1)
+	relays[0].Once(func(args []string) bool {
+		isCut := slices.Contains(args, "shorten")
+		if isCut && len(dropped) == 0 {
+			dropped <- slices.Clone(args)
+		}
+		return isCut
+	}, redisserver.DropRequest)
+	view.exits(0, "extend -ttl 5m -file f a")
+	s.requireLease(5 * time.Minute)
+	s.exits(0, "extend -ttl 1h -file f a")
+
+	var cut []any
+	for _, arg := range <-dropped {
+		cut = append(cut, arg)
+	}
+	s.servers[0].Do(t, cut...)
+	s.requireLease(time.Hour)
+}
