@@ -77,7 +77,7 @@ var scenes = []scene{
 	// Each step of a pipeline resumes the lock and detaches it again.
 	{"shorter relay", writerOrReader, func(s *stage) {
 		h := s.detach(s.acquireCalmly(time.Minute))
-		if endsInTime(func() { s.detach(s.resume(s.r, h, cutTTL)) }) {
+		if endsInTime(func() { h = cmp.Or(s.detach(s.resume(s.r, h, cutTTL)), h) }) {
 			s.resume(s.q, h, time.Minute)
 		}
 	}},
