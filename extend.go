@@ -26,16 +26,17 @@ import (
 // Shortening a lease takes a second request, which the server refuses once a window
 // has passed. The window is the time that the first request took, plus a third of ttl
 // or a second, whichever is less. If the second request gets no reply, Extend waits
-// out the window, so that no later lease can be cut. If ctx ends first, Extend returns
-// the result that it has, and the next Extend waits for the rest. Renewals never wait.
+// out the window, so that no later lease can be cut. If ctx ends first, Extend still
+// returns nil if it has set the lease, and the next Extend waits for the rest of the
+// window. Renewals never wait.
 //
 // A server's clock that goes back prolongs the window, and so does a change to a
 // primary whose clock is behind. A delayed request can then cut a later lease of any
 // handle of the token, which can give two holders.
 //
-// On a quorum, a slow minority adds a brief wait. A distant one keeps the longer lease
-// until the release, so that lease outlasts a holder that dies. [Locker.Resume] with
-// [WithNewToken] avoids that.
+// On a quorum, a slow minority adds a brief wait. A distant minority keeps the longer
+// lease. If the holder dies, those servers stay taken until it ends. [Locker.Resume]
+// with [WithNewToken] avoids that.
 //
 // Under [WithStrictReplicas], Extend also waits for replicas. After
 // [ErrNotReplicated], the lock likewise keeps the rest of its lease, or ttl if

@@ -321,8 +321,8 @@ func (l *Lock) checkHeld() error {
 //   - an Extend or Resume that shortened a lease and ended early, as when its
 //     context ended or its process died. That risk lasts for one window; see
 //     [Lock.Extend];
-//   - any Extend or Resume of version 8e401dd that shortened a lease, and any at all
-//     of earlier versions, even a successful one;
+//   - an Extend or Resume of version 8e401dd that shortened a lease;
+//   - any Extend or Resume of version 03b0731 or earlier, even a successful one;
 //   - a Resume with [WithNewToken] that failed or was canceled.
 //
 // Giving WithNewToken to every Resume prevents this.

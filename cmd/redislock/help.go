@@ -110,7 +110,7 @@ run where one command suffices.
 Nothing renews the lease or stops the work, so the timeouts of the steps must
 add up to less than -ttl, counted from the last acquire or extend.
 
-FILE must not exist, so name it after the build. Builds that share a FILE can
+FILE must not exist yet. Name it after the build. Builds that share a FILE can
 free each other's locks. Use an absolute path, since a release that finds no file
 frees nothing and exits with 0. The file system must support hard links.
 
@@ -137,11 +137,12 @@ with 0, so a cleanup step can call it even if acquire has failed.
 
 The status is 74 if the token no longer holds the name: the work may have
 overlapped another holder's. After any failure FILE stays, so status 69 allows a
-retry. That retry exits with 74 if the first attempt did free the lock. The
-retries of -wait do not mistake that for a loss.
+retry. That retry exits with 74 if the first attempt did free the lock. With
+-wait, release retries by itself, and exits with 0 in that case. An attempt on a
+silent server can outlast -wait.
 
-A failed release can add 30s to the lease, plus the time that it waited. A shared
-holder's lease then ends that long after the longest lease of any holder.`
+A failed release can add 30s to the lease, plus the time that it waited. For a
+shared holder, that is added to the longest lease of any holder.`
 
 	aboutList = `The pattern is a Redis glob that must match the whole name, such as "order:*".
 Names do not include the prefix. The table shortens long metadata. With -json
