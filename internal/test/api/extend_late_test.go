@@ -65,6 +65,22 @@ func requireLeaseOnMajority(t *testing.T, nodes []*fakeRedis, want time.Duration
 	require.LessOrEqual(t, len(others), len(nodes)/2, "nodes with a lease other than %s", want)
 }
 
+// requireNoCut fails if arrive shortens the lease of "a" on any node, or leaves no
+// majority with a lease of want.
+func requireNoCut(t *testing.T, nodes []*fakeRedis, arrive func(), want time.Duration) {
+	t.Helper()
+	synctest.Wait()
+	var before []time.Duration
+	for _, r := range nodes {
+		before = append(before, r.TTL("lock:a"))
+	}
+	arrive()
+	for i, r := range nodes {
+		require.GreaterOrEqual(t, r.TTL("lock:a"), before[i], "node %d", i)
+	}
+	requireLeaseOnMajority(t, nodes, want)
+}
+
 func TestRequestThatOutlivesItsConnectionCutsNoLease(t *testing.T) {
 	const short = 10 * time.Second
 	resume := func(opts ...redislock.AcquireOption) func(*testing.T, *redislock.Locker, *redislock.Lock) (*redislock.Lock, error) {
@@ -110,9 +126,7 @@ func TestShorteningThatOutlivesItsConnectionCutsNoLaterLease(t *testing.T) {
 		require.NoError(t, lock.Extend(t.Context(), short))
 		require.NoError(t, lock.Extend(t.Context(), time.Minute))
 		require.Equal(t, fakeredis.Validity(time.Minute), time.Until(lock.Until()))
-		synctest.Wait()
-		arrive()
-		requireLeaseOnAll(t, nodes, time.Minute)
+		requireNoCut(t, nodes, arrive, time.Minute)
 		time.Sleep(5 * time.Minute)
 		require.NoError(t, lock.Release(t.Context()), "the watchdog renews in time")
 	})

@@ -62,9 +62,7 @@ func TestSendersCutDoesNotHitReceiver(t *testing.T) {
 			require.Less(t, time.Since(began), cutSlack+50*time.Millisecond)
 			_, err = newLocker().Resume(t.Context(), "a", lock.Detach(), time.Hour)
 			require.NoError(t, err)
-			synctest.Wait()
-			arrive()
-			requireLeaseOnAll(t, nodes, time.Hour)
+			requireNoCut(t, nodes, arrive, time.Hour)
 		})
 	})
 }
@@ -89,9 +87,7 @@ func TestNextCallWaitsForRestOfWindow(t *testing.T) {
 			require.NoError(t, err)
 			require.Less(t, time.Since(began), cutSlack+limit)
 			require.Equal(t, fakeredis.Validity(time.Hour), time.Until(lock.Until()))
-			synctest.Wait()
-			arrive()
-			requireLeaseOnAll(t, nodes, time.Hour)
+			requireNoCut(t, nodes, arrive, time.Hour)
 		})
 	})
 }
