@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/creack/pty v1.1.24
-	github.com/redislock/redislock v0.0.0-20261231103047-b845fc4e1e60
+	github.com/redislock/redislock v0.0.0-20261231161137-b47a1fe7081d
 	github.com/redis/go-redis/v9 v9.22.0
 	github.com/stretchr/testify v1.12.1
 	go.uber.org/goleak v1.3.0
