@@ -161,6 +161,24 @@ func TestSuspensionDuringRequestExpiresLock(t *testing.T) {
 	}
 }
 
+// By the monotonic clock, the lease has an hour left, so half an hour looks shorter.
+func TestFailedExtendAfterSuspensionProlongsNoLease(t *testing.T) {
+	server := miniredis.RunT(t)
+	client := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	t.Cleanup(func() { client.Close() })
+	lk, machine := suspendable(New(client, WithLogger(nil)))
+	lock, err := lk.TryAcquire(t.Context(), "a", time.Hour)
+	require.NoError(t, err)
+	defer lock.Detach()
+
+	machine.Suspend(50 * time.Minute)
+	server.SetError("NOPERM no scripts")
+	require.ErrorContains(t, lock.Extend(t.Context(), 30*time.Minute), "NOPERM")
+	require.NoError(t, lock.Err(), "the lock keeps the rest of its lease")
+	machine.Suspend(10 * time.Minute)
+	require.ErrorIs(t, lock.Err(), ErrLost)
+}
+
 // suspendable gives lk, which must hold no locks, a clock that the test
 // controls.
 func suspendable(lk *Locker) (*Locker, *clocktest.Clock) {
