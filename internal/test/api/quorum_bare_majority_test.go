@@ -18,7 +18,7 @@ import (
 	"github.com/redislock/redislock/leader"
 )
 
-// A contender is one host's way to run work under the name "a".
+// A contender is one host's way to run work under a lock that the others want too.
 type contender func(ctx context.Context, lk *redislock.Locker, host int, work lockedFunc)
 
 type lockedFunc = func(context.Context, *redislock.Lock) error
@@ -38,6 +38,10 @@ var contenders = map[string]contender{
 	"readers and writers": func(ctx context.Context, lk *redislock.Locker, host int, work lockedFunc) {
 		_ = lk.WithLock(ctx, "a", contestTTL, work, []redislock.AcquireOption{asReader, nil}[host%2])
 	},
+	"sets": func(ctx context.Context, lk *redislock.Locker, host int, work lockedFunc) {
+		names := [][]string{{"a", "b"}, {"b", "c"}, {"c", "a"}}[host%3]
+		_ = lk.WithLocks(ctx, names, contestTTL, func(ctx context.Context, _ *redislock.Locks) error { return work(ctx, nil) })
+	},
 }
 
 // Four hosts start together, and split the votes. One server fails at a random time
@@ -46,8 +50,8 @@ func TestQuorumWinnerOfSplitVoteOutlastsOneServer(t *testing.T) {
 	redisserver.Long(t)
 	t.Parallel()
 	const seeds = 40
-	var worlds, losses int
 	for name, contend := range contenders {
+		var worlds, losses int
 		for _, farthest := range []time.Duration{2 * time.Millisecond, 30 * time.Millisecond, 150 * time.Millisecond} {
 			for seed := range uint64(seeds) {
 				rng := rand.New(rand.NewPCG(seed, uint64(farthest)))
@@ -59,8 +63,8 @@ func TestQuorumWinnerOfSplitVoteOutlastsOneServer(t *testing.T) {
 				})
 			}
 		}
+		require.LessOrEqual(t, losses, worlds*2/100, "%s, in %d worlds", name, worlds)
 	}
-	require.LessOrEqual(t, losses, worlds*2/100, "of %d", worlds)
 }
 
 // failureCostsLock plays one world, whose round trips take up to farthest.
