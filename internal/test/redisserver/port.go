@@ -2,10 +2,10 @@ package redisserver
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"strconv"
-	"sync"
 )
 
 // Server ports, and their cluster bus ports (port + 10000), lie below the
@@ -17,30 +17,37 @@ const (
 	highestPort = 21999
 )
 
-// reservedPorts stops this process from reusing the port of a server that is
-// down.
-var reservedPorts sync.Map
-
-// reservePort finds a free loopback port and reserves it until releasePort.
-// Another process may still take it.
-func reservePort() (int, error) {
+// reservePort finds a free loopback port, and reserves it until the Closer is closed.
+//
+// If another test took the port of a killed server, that server would seem to be back
+// without its data. So the reservation is a UDP socket with the same number, which
+// other test binaries see too. An unrelated program may still take the port.
+func reservePort() (int, io.Closer, error) {
 	var last error
 	for range 100 {
 		port := lowestPort + rand.IntN(highestPort-lowestPort+1)
-		if _, taken := reservedPorts.LoadOrStore(port, true); taken {
-			continue
-		}
-		l, err := net.Listen("tcp", loopback(port))
+		reservation, err := reserve(port)
 		if err == nil {
-			return port, l.Close()
+			return port, reservation, nil
 		}
-		releasePort(port)
 		last = err
 	}
-	return 0, fmt.Errorf("no free port: %w", last)
+	return 0, nil, fmt.Errorf("no free port: %w", last)
 }
 
-func releasePort(port int) { reservedPorts.Delete(port) }
+func reserve(port int) (io.Closer, error) {
+	reservation, err := net.ListenPacket("udp", loopback(port))
+	if err != nil {
+		return nil, err
+	}
+	l, err := net.Listen("tcp", loopback(port))
+	if err != nil {
+		reservation.Close()
+		return nil, err
+	}
+	l.Close()
+	return reservation, nil
+}
 
 func loopback(port int) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -84,7 +85,8 @@ type Server struct {
 	host     *Host // nil without OnNetwork
 	dir      string
 	port     int
-	username string // empty for the default user
+	reserved io.Closer // see reservePort; nil without a port
+	username string    // empty for the default user
 	password string
 	tls      bool
 	config   []string // arguments from options
@@ -155,7 +157,9 @@ func cleanup(servers []*Server) {
 		default:
 			p.stop()
 		}
-		releasePort(s.port)
+		if s.reserved != nil {
+			s.reserved.Close()
+		}
 		return nil
 	})
 	for _, s := range servers {
@@ -204,7 +208,7 @@ func (s *Server) Restart() {
 	s.t.Helper()
 	s.current().stop()
 	err := s.boot()
-	// The port must not change. If another test binary took it, wait for it to
+	// The port must not change. If another program took it, wait for it to
 	// become free.
 	for end := time.Now().Add(readyTimeout); errors.Is(err, errPortTaken) && time.Now().Before(end); err = s.boot() {
 		time.Sleep(pollInterval)
@@ -293,7 +297,7 @@ func (s *Server) current() *process {
 func (s *Server) bootOnFreePort() error {
 	var err error
 	for range bootTries {
-		if s.port, err = reservePort(); err != nil {
+		if s.port, s.reserved, err = reservePort(); err != nil {
 			return err
 		}
 		if err = s.boot(); err == nil {
@@ -302,7 +306,7 @@ func (s *Server) bootOnFreePort() error {
 		if !errors.Is(err, errPortTaken) {
 			return err
 		}
-		releasePort(s.port)
+		s.reserved.Close()
 	}
 	return err
 }

@@ -37,6 +37,14 @@ func TestKillRefusesAndRestartKeepsAddress(t *testing.T) {
 	require.ErrorIs(t, c.Get(testContext(t), "k").Err(), redis.Nil)
 }
 
+func TestKilledServerKeepsItsPortReserved(t *testing.T) {
+	t.Parallel()
+	s := Start(t)
+	s.Kill()
+	_, err := reserve(s.port)
+	require.Error(t, err)
+}
+
 func TestServerThatHangsLogsWhere(t *testing.T) {
 	t.Parallel()
 	s := Start(t, WithConfig("lua-time-limit", "3600000"))
