@@ -133,11 +133,12 @@ func TestLeaseThatExpiresDuringWindowFailsCall(t *testing.T) {
 }
 
 func TestShorterLeaseTakesEffectDespiteDelays(t *testing.T) {
+	const rtt = 300 * time.Millisecond
 	for name, delay := range map[string]func([]*fakeRedis){
 		"late cut": func(nodes []*fakeRedis) { delayOnAll(nodes, opShorten, 3*time.Second) },
 		"distant": func(nodes []*fakeRedis) {
 			for _, r := range nodes {
-				r.SetRTT(300 * time.Millisecond)
+				r.SetRTT(rtt)
 			}
 		},
 	} {
@@ -149,7 +150,9 @@ func TestShorterLeaseTakesEffectDespiteDelays(t *testing.T) {
 					delay(nodes)
 					lock, err := set(t.Context(), lk, lock, 10*time.Second)
 					require.NoError(t, err)
-					require.Greater(t, time.Until(lock.Until()), 9*time.Second)
+					// A quorum's Resume may start another round while a node's connection is
+					// busy. A new connection then adds its handshake to the two requests.
+					require.GreaterOrEqual(t, time.Until(lock.Until()), fakeredis.Validity(10*time.Second)-3*rtt)
 					time.Sleep(10 * time.Second)
 					holdName(t, newLocker(), time.Minute)
 				})
