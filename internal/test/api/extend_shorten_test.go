@@ -33,21 +33,29 @@ func byExtendAndResume(t *testing.T, test func(t *testing.T, set leaseSetter)) {
 	})
 }
 
+// holdWithEqualFences is like holdName, but gives all nodes the same fence record, and
+// adds latency to each. If the records differed, Resume would take another round, which
+// can need a new connection.
+func holdWithEqualFences(t *testing.T, nodes []*fakeRedis, lk *redislock.Locker, ttl time.Duration, mode redislock.AcquireOption) *redislock.Lock {
+	t.Helper()
+	// The greatest fence comes from a node of the majority, and an Extend spreads it.
+	require.NoError(t, nodes[0].Set("{lock:a}:fence", "4000000000000000"))
+	nodes[len(nodes)-1].AddLatency()
+	lock := holdName(t, lk, ttl, mode)
+	time.Sleep(time.Second)
+	for _, r := range nodes {
+		r.AddLatency()
+	}
+	require.NoError(t, lock.Extend(t.Context(), ttl))
+	synctest.Wait()
+	return lock
+}
+
 func TestOnlyShorteningTakesSecondRoundTrip(t *testing.T) {
 	byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
 		inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
 			lk := newLocker()
-			// Resume takes another round if the nodes' records differ. So the greatest
-			// fence comes from a node of the majority, and an Extend spreads it.
-			require.NoError(t, nodes[0].Set("{lock:a}:fence", "4000000000000000"))
-			nodes[len(nodes)-1].AddLatency()
-			lock := holdName(t, lk, time.Minute, mode)
-			time.Sleep(time.Second)
-			for _, r := range nodes {
-				r.AddLatency()
-			}
-			require.NoError(t, lock.Extend(t.Context(), time.Minute))
-			synctest.Wait()
+			lock := holdWithEqualFences(t, nodes, lk, time.Minute, mode)
 			for _, c := range []struct{ ttl, took time.Duration }{
 				{time.Minute, fakeredis.RTT}, {time.Hour, fakeredis.RTT}, {time.Second, 2 * fakeredis.RTT}, {time.Second, fakeredis.RTT},
 			} {

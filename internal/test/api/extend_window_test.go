@@ -133,12 +133,11 @@ func TestLeaseThatExpiresDuringWindowFailsCall(t *testing.T) {
 }
 
 func TestShorterLeaseTakesEffectDespiteDelays(t *testing.T) {
-	const rtt = 300 * time.Millisecond
 	for name, delay := range map[string]func([]*fakeRedis){
 		"late cut": func(nodes []*fakeRedis) { delayOnAll(nodes, opShorten, 3*time.Second) },
 		"distant": func(nodes []*fakeRedis) {
 			for _, r := range nodes {
-				r.SetRTT(rtt)
+				r.SetRTT(300 * time.Millisecond)
 			}
 		},
 	} {
@@ -146,13 +145,11 @@ func TestShorterLeaseTakesEffectDespiteDelays(t *testing.T) {
 			byExtendAndResume(t, func(t *testing.T, set leaseSetter) {
 				inEachMode(t, func(t *testing.T, nodes []*fakeRedis, newLocker lockerFunc, mode redislock.AcquireOption) {
 					lk := newLocker()
-					lock := holdName(t, lk, time.Hour, mode)
+					lock := holdWithEqualFences(t, nodes, lk, time.Hour, mode)
 					delay(nodes)
 					lock, err := set(t.Context(), lk, lock, 10*time.Second)
 					require.NoError(t, err)
-					// A quorum's Resume may start another round while a node's connection is
-					// busy. A new connection then adds its handshake to the two requests.
-					require.GreaterOrEqual(t, time.Until(lock.Until()), fakeredis.Validity(10*time.Second)-3*rtt)
+					require.Greater(t, time.Until(lock.Until()), 9*time.Second)
 					time.Sleep(10 * time.Second)
 					holdName(t, newLocker(), time.Minute)
 				})
